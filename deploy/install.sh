@@ -4,6 +4,8 @@ set -eu
 folder=$(cd "$(dirname "$0")" && pwd)
 home=/opt/watchtower
 python=${PYTHON:-python3}
+# The exit code of a host that waits for a witness: watchtower/cli/before_upgrade.py.
+later=75
 # The peer's user has to read what is installed.
 umask 022
 
@@ -13,7 +15,7 @@ Usage: $0 [WHEEL] [BUNDLE] [--peer NAME] [--new-secret] [--hosts HOST...]
 
   WHEEL    The program. By default, the checkout of this script or the wheel beside it.
   BUNDLE   The configuration, for \`watchtower install\`, which also gets --peer and --new-secret.
-  --hosts  Install there instead of here, one host after the other, through ssh and sudo.
+  --hosts  Install there instead of here, one host after the other, through ssh and sudo. Witnesses go first.
 
 The variable PYTHON names another interpreter than python3.
 USAGE
@@ -95,12 +97,21 @@ trap 'exit 1' HUP INT TERM
 RUN
   # sudo needs a terminal to ask for a password.
   [ -t 0 ] && terminal=-t || terminal=-n
-  for host; do
+  postponed=0
+  while [ $# -gt 0 ]; do
+    host=$1
     shift
     echo "== $host"
     failure="The installation on $host has not succeeded.${1:+ Nothing was done on: $*}"
     (cd "$files" && tar -cf - ./*) | ssh "$host" "mkdir -m 700 $remote && tar -xmf - -C $remote" || fail "$failure"
-    ssh "$terminal" "$host" "sh $remote/run" || fail "$failure"
+    if ssh "$terminal" "$host" "sh $remote/run"; then
+      postponed=0
+    else
+      [ $? = $later ] || fail "$failure"
+      set -- "$@" "$host"
+      postponed=$((postponed + 1))
+      [ $postponed -lt $# ] || fail "Add the host of the witness to --hosts. Nothing was done on: $*"
+    fi
   done
 }
 
@@ -132,13 +143,22 @@ finish() {
     rm -rf "${home:?}/bin" "${home:?}/lib" && mv "$previous"/* "$home"
     [ -z "$stopped" ] || echo "The previous program is back in place." >&2
   fi
-  rm -rf "$wheels" "$home/previous"
+  rm -rf "$wheels" "$home/previous" "$home/next"
   [ -z "$stopped" ] || systemctl start watchtower
 }
 
 # shellcheck disable=SC2086 # the options may be empty
 install_peer() {
   "$home/bin/watchtower" install $peer $new_secret "$@" -- ${bundle:+"$bundle"}
+}
+
+# Only the new release knows beside which others it works. It runs from a copy, so that a refusal changes nothing.
+check_peers() {
+  rm -rf "$home/next"
+  pip install --no-index --no-compile --find-links "$wheels" --target "$home/next" "$wheels"/own/*.whl
+  # The wheel of a downgrade may have no such check.
+  [ ! -e "$home/next/watchtower/cli/before_upgrade.py" ] ||
+    PYTHONPATH=$home/next "$home/bin/python" -BPsm watchtower.cli.before_upgrade
 }
 
 # Only a peer that is installed can do without a bundle. From a checkout, that is left to the next command.
@@ -162,6 +182,7 @@ export PIP_CONSTRAINT="$wheels/requirements.txt" PIP_BUILD_CONSTRAINT="$wheels/r
 # Without --use-pep517, Debian 12's pip builds pysyncobj with a setuptools that cannot make wheels.
 pip wheel --use-pep517 --wheel-dir "$wheels" "${checkout:-$wheel}[all]"
 mkdir "$wheels/own" && mv "$wheels"/watchtower_ha-*.whl "$wheels/own"
+[ ! -e /etc/watchtower/watchtower.yaml ] || check_peers
 # If the rest fails, these come back. pip replaces files, so links to the old ones keep their content.
 rm -rf "$home/previous" && mkdir "$home/previous"
 cp -al "$home/bin" "$home/lib" "$home/previous"

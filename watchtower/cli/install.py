@@ -14,15 +14,16 @@ import click
 
 import watchtower
 from watchtower import installed
-from watchtower.cli.client import POLL_S, NoAnswerError, Peers, RefusedError
+from watchtower.cli.client import POLL_S
 from watchtower.cli.file_errors import error_text
 from watchtower.cli.files import write_private
 from watchtower.cli.options import FILE, config_option, json_option, peer_option
 from watchtower.cli.output import fail, note, print_json
+from watchtower.cli.readiness import is_ready, readiness
 from watchtower.cluster.storage.folder import located
 from watchtower.cluster.storage.revisions import TextStore
 from watchtower.config.document import parse
-from watchtower.core.formatting import clean, endpoint_text, joined, listed, plural
+from watchtower.core.formatting import clean, joined, listed, plural
 from watchtower.core.settings import Settings
 from watchtower.core.status import RunningRevision
 from watchtower.errors import ConfigError
@@ -37,10 +38,10 @@ from watchtower.revisions.texts import overridden_edits
 ANSWER_WITHIN_S: Final = 90.0
 CONNECT_WITHIN_S: Final = 4.0
 JOIN_WITHIN_S: Final = 20.0
+VOTE_WITHIN_S: Final = 120.0
+"""Longer than the peer itself waits for a slow first probe."""
 _IN_PLACE: Final = f"{installed.FOLDER} and {systemd.NAME} are in place"
 _PACKAGE: Final = Path(watchtower.__file__)
-_READY: Final = ("pass", "warn")
-_LOOPBACK: Final = dict.fromkeys(("0.0.0.0", "::"), "127.0.0.1")  # noqa: S104 - only compared
 
 
 @click.command
@@ -118,7 +119,7 @@ def install(
         is_managed = host.is_this_system and systemd.is_running()
         _check_startable(plan, is_managed=is_managed)
         starts = is_managed and _needs_start(plan)
-        must_return = starts and not (dry_run or new_secret) and _is_ready(plan.settings)
+        must_return = starts and not (dry_run or new_secret) and is_ready(readiness(plan.settings))
         if dry_run:
             lines = _dry_run_lines(host, plan, starts=starts)
         else:
@@ -132,10 +133,8 @@ def install(
         print_json({"peer": plan.settings.me, "changed": changed, "files": files, "detail": lines[-1]})
     else:
         click.echo("\n".join(lines))
-    if must_return and not _is_ready(plan.settings):
-        fail("The peer was ready before. Do not go on to the next host until it is ready again.")
-    if require_ready and not dry_run and not _is_ready_or_waiting(plan.settings):
-        fail("The peer is not ready. Do not go on to the next host until it is.")
+    if not dry_run and (is_managed or require_ready):
+        _check_returned(plan.settings, was_ready=must_return, require_ready=require_ready)
     if bundle_path and not dry_run and host.is_this_system and (edits := _overridden_text(plan)):
         fail(f"The files are installed, but {edits}.")
 
@@ -258,7 +257,7 @@ def _wait(settings: Settings) -> str:
     """Wait until the peer is ready, or has had time to find the others. Raises ConfigError."""
     began_boot = silent_boot = time.monotonic()
     while systemd.is_active() and silent_boot - began_boot < ANSWER_WITHIN_S:
-        doc = _readiness(settings)
+        doc = readiness(settings)
         if doc.get("serviceId") != settings.me:
             silent_boot = time.monotonic()
         elif text := _state_text(doc, settings, time.monotonic() - silent_boot):
@@ -267,25 +266,29 @@ def _wait(settings: Settings) -> str:
     raise ConfigError(f"Peer {settings.me} failed to start. Its log:\n{systemd.recent_log()}")
 
 
-def _is_ready(settings: Settings) -> bool:
-    return _readiness(settings).get("status") in _READY
+def _check_returned(settings: Settings, *, was_ready: bool, require_ready: bool) -> None:
+    """Exit with 1 unless the next host may follow."""
+    doc = readiness(settings)
+    if is_ready(doc):
+        if settings.cluster.peers[1:] and (why := _wait_for_votes(settings)):
+            fail(
+                f"After {VOTE_WITHIN_S:.0f} s the votes of the peer do not count: {why}. "
+                "Do not go on to the next host. Run `watchtower doctor`."
+            )
+    elif was_ready:
+        fail("The peer was ready before. Do not go on to the next host until it is ready again.")
+    elif require_ready and "joining" not in doc:
+        fail("The peer is not ready. Do not go on to the next host until it is.")
 
 
-def _is_ready_or_waiting(settings: Settings) -> bool:
-    doc = _readiness(settings)
-    return doc.get("status") in _READY or "joining" in doc
-
-
-def _readiness(settings: Settings) -> dict[str, Any]:
-    http = settings.http
-    host = _LOOPBACK.get(http.listen_host, http.listen_host)
-    address = endpoint_text(host, http.listen_port)
-    peer = Peers([f"http://{address}{http.base_path}"], base_path=http.base_path)
-    try:
-        doc = peer.get("/readyz")
-    except NoAnswerError as error:
-        return error.doc if isinstance(error, RefusedError) else {}
-    return doc if isinstance(doc, dict) else {}
+def _wait_for_votes(settings: Settings) -> str:
+    """Returns why they are still missing, or "". Without them the next restart would delay alerts."""
+    deadline_boot = time.monotonic() + VOTE_WITHIN_S
+    while not is_ready(doc := readiness(settings, voted=True)):
+        if time.monotonic() > deadline_boot:
+            return clean(str(doc.get("output", "it does not answer")))
+        time.sleep(POLL_S)
+    return ""
 
 
 def _state_text(doc: dict[str, Any], settings: Settings, answering_s: float) -> str:
