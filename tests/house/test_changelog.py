@@ -93,3 +93,10 @@ def test_upgrade_steps_and_changes_come_first() -> None:
         headings = re.findall(r"^### (.+)$", section, re.MULTILINE)
         assert headings[0] == "Upgrading"
         assert headings == [part for part in PARTS if part in headings]
+
+
+def test_the_manual_names_the_release_that_can_be_upgraded_peer_by_peer() -> None:
+    for page in ("restarts.md", "containers.md", "kubernetes.md"):
+        text = text_of(ROOT / "docs" / "operations" / page)
+        named = re.findall(r"(?:From|previous release,|releases before|votes of)\s(\d+\.\d+\.\d+)", text)
+        assert set(named) == {upgrade.PREVIOUS_RELEASE}, page
