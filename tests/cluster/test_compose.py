@@ -1,4 +1,4 @@
-"""The recovery commands of containers.md, word for word, with real peers and a stand-in for Docker."""
+"""The upgrade and recovery commands of containers.md, with real peers and a stand-in for Docker."""
 
 from __future__ import annotations
 
@@ -15,10 +15,14 @@ from typing import Any
 import pytest
 from support.cluster.networks import Networks
 from support.cluster.processes import wait_for
+from support.repo.releases import TOO_OLD, package_of, previous_commit
 from support.repo.source import ROOT
 from support.servers.containers import commands
 from support.servers.docker import PEERS
 from support.sinks.http import HttpSink
+
+from watchtower import __version__
+from watchtower.core.model import COMMAND_VERSION
 
 pytestmark = pytest.mark.full
 
@@ -94,3 +98,41 @@ def test_the_recovery_commands_of_the_manual(checkout: Checkout) -> None:
         assert "later" not in checkout.watchtower("b", "config show")
         checkout.watchtower("c", "service add broken --set url=tcp://127.0.0.1:1 --set interval=2s")
         wait_for(lambda: any("[DOWN] broken" in one.json["title"] for one in sink.received), 90, "the alert")
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("is_too_old", [False, True])
+def test_the_upgrades_of_the_manual(checkout: Checkout, tmp_path: Path, *, is_too_old: bool) -> None:
+    file = checkout.deploy / "watchtower.compose.yaml"
+    file.write_text(file.read_text().replace("https://example.com", "tcp://127.0.0.1:8080"))
+    (tmp_path / "image").symlink_to(
+        package_of(TOO_OLD if is_too_old else previous_commit(), tmp_path / "old")
+    )
+    checkout.run(
+        "cd ..", commands("containers.md", "Run three peers")[0], "docker compose up --detach --wait"
+    )
+    checkout.wait_ready()
+    checkout.watchtower("a", "service add kept --set url=tcp://127.0.0.1:8080 --set interval=1h")
+
+    one_by_one, all_at_once = commands("containers.md", "Upgrade")
+    # The stand-in publishes no ports.
+    for port, peer in enumerate(PEERS, 8081):
+        one_by_one = one_by_one.replace(f"{peer}:{port}", f"{peer}:{checkout.networks.address[peer]}")
+    one_by_one = one_by_one.replace("127.0.0.1:${peer#*:}", "${peer#*:}:8080")
+    one_by_one = one_by_one.replace("curl", "curl --noproxy '*'")
+    if is_too_old:
+        process = (tmp_path / "b.pid").read_text()
+        assert checkout.attempt(one_by_one.replace("--retry 120", "--retry 15")).returncode
+        assert "stop all peers, upgrade them" in (tmp_path / "a.log").read_text()
+        assert (tmp_path / "b.pid").read_text() == process
+        checkout.run(all_at_once)
+        checkout.wait_ready()
+    else:
+        checkout.run(one_by_one)
+        services = json.loads(checkout.watchtower("c", "status --json"))["services"]
+        (kept,) = (one for one in services if one["name"] == "kept")
+        assert [vote["opinion"] for vote in kept["votes"]] == ["up"] * 3
+    cluster = json.loads(checkout.watchtower("a", "cluster members --json"))
+    assert cluster["cluster"]["gate"] == COMMAND_VERSION
+    assert [peer["version"] for peer in cluster["peers"]] == [__version__] * 3
+    assert "kept" in checkout.watchtower("b", "config show")

@@ -10,6 +10,7 @@ import secrets
 import shutil
 import subprocess
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,12 +23,15 @@ from ruamel.yaml import YAML
 from support.cli.commands import refusing_address
 from support.cluster.networks import Networks
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, running, wait_for
+from support.repo.releases import TOO_OLD, package_of, previous_commit
 from support.repo.source import ROOT
 from support.servers.containers import commands
 from support.servers.kubernetes import ASSIGNED_ID, ControlPlane, Kubelet, control_plane
 from support.sinks.http import HttpSink
 
+from watchtower import __version__
 from watchtower.config.loader import load
+from watchtower.core.model import COMMAND_VERSION
 
 pytestmark = pytest.mark.full
 
@@ -669,6 +673,48 @@ class Operator:
     def wait_whole(self) -> None:
         self.release.rolled_out()
         assert len(self.release.read("cluster")["members"]) == 3
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("is_too_old", [False, True])
+def test_the_upgrades_of_the_manual(tmp_path: Path, *, is_too_old: bool) -> None:
+    (tmp_path / "plane").mkdir()
+    (pods := tmp_path / "pods").mkdir()
+    with (
+        cluster(tmp_path / "plane") as plane,
+        Networks(tuple("012")) as networks,
+        contextlib.closing(Kubelet(plane, "watchtower", networks, pods)) as kubelet,
+    ):
+        prepare(plane, "watchtower")
+        release = Release(plane, kubelet, "watchtower", networks)
+        operator = Operator(release, tmp_path / "checkout")
+        kubelet.packages["old"] = package_of(TOO_OLD if is_too_old else previous_commit(), tmp_path / "old")
+        image = {"repository": "registry.example.com/watchtower", "tag": "old"}
+        values = json.dumps({"image": image, "config": CONFIG, "http": EXPOSED["http"]})
+        (file := operator.folder / "values.yaml").write_text(values)
+        operator.run(commands("kubernetes.md", "Install")[1].splitlines()[0])
+        release.rolled_out()
+        release.wait_up("first")
+        old = kubelet.ready
+
+        file.write_text(values.replace('"old"', '"new"'))
+        one_by_one, all_at_once = commands("kubernetes.md", "Upgrade")
+        operator.run(one_by_one.partition("&&")[0])
+        if is_too_old:
+            release.until(lambda: "stop all peers" in (pods / "watchtower-2.log").read_text(), "the reason")
+            until = time.monotonic() + 20
+            release.until(lambda: time.monotonic() > until, "time for the rollout to go on")
+            assert len(kubelet.ready) == len(kubelet.ready & old) == 2
+            assert release.read("cluster")["gate"] < COMMAND_VERSION
+            assert release.read("status")["alerter"] in ("watchtower-0", "watchtower-1")
+            operator.run(all_at_once)
+        else:
+            assert release.rolled_out() == 2
+        operator.wait_whole()
+        release.wait_up("first")
+        upgraded = release.read("cluster")
+        assert upgraded["gate"] == COMMAND_VERSION
+        assert [peer["version"] for peer in upgraded["peers"]] == [__version__] * 3
 
 
 @pytest.mark.timeout(1200)

@@ -5,12 +5,18 @@
 
 from __future__ import annotations
 
+import json
 import re
+import subprocess
 import time
 
 import pytest
 from support.cluster.manual import OWN, installed, lines, recipe, section, steps
 from support.cluster.processes import PEERS, wait_for
+from support.repo.releases import TOO_OLD, package_of, previous_commit
+
+from watchtower import __version__
+from watchtower.core.model import COMMAND_VERSION
 
 PROCESS = "systemctl show --property=MainPID watchtower"
 INSTALL = "sudo watchtower install prod.bundle"
@@ -59,7 +65,7 @@ def _upgrade(hosts):
     upgrades = steps(section(RESTARTS, "Upgrades"))
     hosts.output(OWN, "touch watchtower/watchtower/newer.py")
     for line in lines(upgrades[3] + upgrades[4]):
-        printed = hosts.output(OWN, line)
+        printed = hosts.output(OWN, line.replace("host-a host-b host-c", "host-b"))
     assert "has joined" in printed
     hosts.output("b", "/opt/watchtower/bin/python -Ic 'import watchtower.newer'")
 
@@ -151,6 +157,73 @@ def _install_bundles(hosts):
         30,
         "c after its boot",
     )
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1200)
+def test_the_previous_release_is_upgraded_host_by_host(tmp_path):
+    """The witness is named last. An outage begins as the command starts, and no peer is reported as down."""
+    with installed(tmp_path, commit=previous_commit()) as site:
+        hosts = site.hosts
+        witness = "sudo sed -i '/^    c: {raft/s/}$/, witness: true}/' /etc/watchtower/watchtower.yaml"
+        for name in PEERS:
+            hosts.output(name, f"{witness}; sudo watchtower install")
+        (command,) = lines(steps(section(RESTARTS, "Upgrades"))[4])
+        _update_the_checkout(hosts, tmp_path)
+        site.shop.status = 503
+        printed = hosts.output(OWN, command)
+        assert re.findall(r"Peer (\w) is running and has joined", printed) == ["c", "a", "b"]
+        _assert_upgraded_and_alerting(site)
+
+        process = hosts.output("a", PROCESS)
+        hosts.output("b", "sudo systemctl stop watchtower")
+        assert "Stopping a would end the majority. Not ready: b" in hosts.output(OWN, f"! {command}")
+        assert hosts.output("a", PROCESS) == process
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1200)
+def test_an_older_release_is_refused_until_all_peers_are_stopped(tmp_path):
+    with installed(tmp_path, commit=TOO_OLD) as site:
+        hosts = site.hosts
+        stop, command = lines(section(RESTARTS, "Upgrade from an older release"))
+        _update_the_checkout(hosts, tmp_path)
+        state = f"{PROCESS}; watchtower --version; ls /opt/watchtower"
+        before = hosts.output("a", state)
+        printed = hosts.output(OWN, f"! {command}")
+        assert re.search("a runs 0.19.0.*systemctl stop.*Nothing was done on: host-b", printed, re.DOTALL)
+        assert hosts.output("a", state) == before
+
+        hosts.output(OWN, stop)
+        site.shop.status = 503
+        assert "Peer a is running but not ready: no majority" in hosts.output(OWN, command)
+        _assert_upgraded_and_alerting(site)
+
+
+def _update_the_checkout(hosts, folder):
+    """Step 3 of the manual."""
+    hosts.output(OWN, "rm -r watchtower/watchtower")
+    copy = [
+        "scp",
+        "-F",
+        hosts.ssh_config,
+        "-r",
+        package_of("HEAD", folder / "new"),
+        f"host-{OWN}:watchtower/",
+    ]
+    subprocess.run(copy, check=True)
+    for line in lines(steps(section(RESTARTS, "Upgrades"))[3]):
+        hosts.output(OWN, line)
+
+
+def _assert_upgraded_and_alerting(site):
+    cluster = json.loads(site.hosts.output("a", "sudo watchtower cluster members --json"))
+    assert cluster["cluster"]["gate"] == COMMAND_VERSION
+    assert [peer["version"] for peer in cluster["peers"]] == [__version__] * 3
+    wait_for(lambda: "[DOWN]" in site.alerts.read_text(), 90, "the alert")
+    site.shop.status = 200
+    wait_for(lambda: "[RECOVERED]" in site.alerts.read_text(), 90, "the recovery")
+    assert re.findall(r"(?m)^\[(\w+)\]", site.alerts.read_text()) == ["DOWN", "RECOVERED"]
 
 
 @pytest.mark.full

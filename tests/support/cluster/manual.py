@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import shutil
 import subprocess
 import sys
 import textwrap
@@ -16,6 +17,7 @@ from support.cluster.machines import Machines, machines
 from support.cluster.networks import Networks
 from support.cluster.processes import PEERS, Target
 from support.ports import free_port
+from support.repo.releases import package_of
 from support.repo.source import ROOT
 
 OWN = "o"
@@ -72,9 +74,12 @@ def channel(networks, file):
 
 
 @contextlib.contextmanager
-def installed(folder, spare=()):
-    """Follow the recipe."""
+def installed(folder, spare=(), commit=""):
+    """Follow the recipe, with the package of an earlier `commit` if one is given."""
     subprocess.run(["git", "clone", "--quiet", ROOT, folder / "watchtower"], check=True)
+    if commit:
+        shutil.rmtree(folder / "watchtower/watchtower")
+        package_of(commit, folder / "watchtower")
     with contextlib.ExitStack() as stack:
         networks = stack.enter_context(Networks((*PEERS, OWN, *spare)))
         hosts = stack.enter_context(machines(folder, networks))

@@ -14,6 +14,9 @@ from support.repo.source import ROOT
 
 HOME = "/var/lib/watchtower"
 IMAGE_ENVIRON = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": HOME}
+IMAGE_ENVIRON["PYTHONPATH"] = str(ROOT)
+PACKAGE = str(ROOT / "watchtower")
+"""A mount here gives a container another release."""
 
 
 def confined(folder: Path, mounts: Mapping[str, Path], ids: Sequence[int], words: Sequence[str]) -> list[str]:

@@ -1,6 +1,7 @@
 """A stand-in for the `docker` commands of the manual. It runs the peers of compose.yaml as processes.
 
 $DOCKER_STATE is a folder with `hosts`, and `networks.json`, which has the command prefix of each peer.
+If it has a link `image` to another release's package, that is the image until the next build.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from pathlib import Path
 
 from ruamel.yaml import YAML
 from support.cluster.processes import wait_for
-from support.servers.containers import HOME, IMAGE_ENVIRON, confined
+from support.servers.containers import HOME, IMAGE_ENVIRON, PACKAGE, confined
 
 USER = 10_001
 PEERS = ("a", "b", "c")
@@ -38,7 +39,10 @@ class Docker:
             case ["compose", "up", "--build", "--detach"] | ["compose", "up", "--detach", "--wait"]:
                 self._start(*PEERS)
             case ["compose", "up", "--detach", "--no-deps", peer]:
+                self._stop(peer)
                 self._start(peer)
+            case ["compose", "build"]:
+                (self._state / "image").unlink(missing_ok=True)
             case ["compose", "down"]:
                 self._stop(*PEERS)
             case ["compose", "rm", "--stop", "--force", peer]:
@@ -69,6 +73,8 @@ class Docker:
         (self._state / "etc/watchtower/watchtower.yaml").touch()
         mounts = {HOME: volume, "/etc/hosts": self._state / "hosts", "/run/secrets": self._state / "secrets"}
         mounts["/etc/watchtower/watchtower.yaml"] = Path(file).resolve()
+        if (image := self._state / "image").exists():
+            mounts[PACKAGE] = image.resolve()
         for name in service["secrets"]:
             (self._state / "secrets" / name).touch()
             mounts[f"/run/secrets/{name}"] = Path(self._project["secrets"][name]["file"]).resolve()

@@ -21,7 +21,7 @@ from support.children import kill_group, started, stop
 from support.cluster.networks import Networks
 from support.cluster.processes import wait_for
 from support.ports import free_ports
-from support.servers.containers import HOME, IMAGE_ENVIRON, confined
+from support.servers.containers import HOME, IMAGE_ENVIRON, PACKAGE, confined
 from support.servers.databases import downloaded
 from support.servers.kubelet_api import kubelet_api
 
@@ -133,6 +133,8 @@ class Kubelet:
         """The names that lead to the test process."""
         self.dead: set[str] = set()
         """The nodes that have lost power."""
+        self.packages: dict[str, Path] = {}
+        """By image tag, the release that peers run instead of this one."""
         self._claims: dict[str, str] = {}
         folder.chmod(0o755)
         self._api_port = networks.forward(int(plane.url.rpartition(":")[2]))
@@ -224,6 +226,8 @@ class Kubelet:
         os.chown(volume, 0, ids[-1])
         volume.chmod(0o2775)
         mounts = {HOME: volume, "/etc/watchtower": self._folder, "/etc/hosts": self._folder / "hosts"}
+        if package := self.packages.get(pod["spec"]["containers"][0]["image"].rpartition(":")[2]):
+            mounts[PACKAGE] = package
         environ = {
             name: value.replace(str(self._folder), "/etc/watchtower")
             for name, value in self.environ(pod).items()
