@@ -129,7 +129,7 @@ def test_the_upgrades_of_the_manual(checkout: Checkout, tmp_path: Path, *, is_to
         checkout.wait_ready()
     else:
         checkout.run(one_by_one)
-        services = json.loads(checkout.watchtower("c", "status --json"))["services"]
+        services = json.loads(checkout.watchtower("c", "status --json"))["status"]["services"]
         (kept,) = (one for one in services if one["name"] == "kept")
         assert [vote["opinion"] for vote in kept["votes"]] == ["up"] * 3
     cluster = json.loads(checkout.watchtower("a", "cluster members --json"))

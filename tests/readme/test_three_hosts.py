@@ -174,6 +174,7 @@ def test_the_previous_release_is_upgraded_host_by_host(tmp_path):
         printed = hosts.output(OWN, command)
         assert re.findall(r"Peer (\w) is running and has joined", printed) == ["c", "a", "b"]
         _assert_upgraded_and_alerting(site)
+        assert re.findall(r"(?m)^\[(\w+)\]", site.alerts.read_text()) == ["DOWN", "RECOVERED"]
 
         process = hosts.output("a", PROCESS)
         hosts.output("b", "sudo systemctl stop watchtower")
@@ -195,8 +196,8 @@ def test_an_older_release_is_refused_until_all_peers_are_stopped(tmp_path):
         assert hosts.output("a", state) == before
 
         hosts.output(OWN, stop)
-        site.shop.status = 503
         assert "Peer a is running but not ready: no majority" in hosts.output(OWN, command)
+        site.shop.status = 503
         _assert_upgraded_and_alerting(site)
 
 
@@ -220,10 +221,9 @@ def _assert_upgraded_and_alerting(site):
     cluster = json.loads(site.hosts.output("a", "sudo watchtower cluster members --json"))
     assert cluster["cluster"]["gate"] == COMMAND_VERSION
     assert [peer["version"] for peer in cluster["peers"]] == [__version__] * 3
-    wait_for(lambda: "[DOWN]" in site.alerts.read_text(), 90, "the alert")
+    wait_for(lambda: "[DOWN] http-" in site.alerts.read_text(), 90, "the alert about the shop")
     site.shop.status = 200
-    wait_for(lambda: "[RECOVERED]" in site.alerts.read_text(), 90, "the recovery")
-    assert re.findall(r"(?m)^\[(\w+)\]", site.alerts.read_text()) == ["DOWN", "RECOVERED"]
+    wait_for(lambda: "[RECOVERED] http-" in site.alerts.read_text(), 90, "its recovery")
 
 
 @pytest.mark.full
