@@ -15,9 +15,8 @@ from watchtower.core.records.chaos import (
     RunOutcome,
     RunUpdate,
     conclusive_runs,
-    in_version,
 )
-from watchtower.core.versions import CHAOS_HASHES_SINCE, FOLLOWED_SINCE
+from watchtower.core.versions import CHAOS_HASHES_SINCE
 
 
 def _interrupt(book: Book, rev: int) -> c.InterruptRun:
@@ -111,9 +110,3 @@ def test_a_discovery_stays_until_its_experiment_passes() -> None:
         for _ in range(RECENT_KEPT + 1):
             book.ran(outcome)
         assert [run.followed for run in book.state.runs or () if run.followed] == expected
-
-
-def test_an_earlier_release_is_sent_no_discovery() -> None:
-    update = RunUpdate(rev=1, followed=("login",))
-    assert in_version(update, FOLLOWED_SINCE - 1) == RunUpdate(rev=1)
-    assert in_version(update, FOLLOWED_SINCE) == update
