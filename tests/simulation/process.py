@@ -247,7 +247,7 @@ class Process:
     def _on_applied(self, state: State, index: int) -> None:
         self.peer.on_applied(state, index)
         self.follower.on_state(state)
-        self.refused_pings.on_state(state)
+        self.refused_pings.on_state()
 
     def _reachable(self) -> list[Stored]:
         others = (host for host in self._world.hosts.values() if host is not self.host)
