@@ -14,8 +14,8 @@ from simulation.rules.facts import Facts
 
 @pytest.mark.slow
 def test_every_sabotage_is_noticed() -> None:
-    table = sabotage.Table(wanted=3)
-    for seed in range(3):
+    table = sabotage.Table(wanted=5)
+    for seed in range(5):
         table.add(sabotage.trials(seed))
     assert table.is_good, "\n".join(table.lines())
 
