@@ -108,11 +108,8 @@ def lost(cluster: Cluster, peer: str, answers: dict[str, Any]) -> list[str]:
         if (names := KEPT.get(path.split("/")[3])) is None:
             found += differences(before, now, f"{path} ")
         else:
-            found += (
-                f"{path} .{name}: was {before[name]!r}, is {now.get(name, 'missing')!r}"
-                for name in names
-                if name in before and now.get(name, "missing") != before[name]
-            )
+            for name in (name for name in names if name in before):
+                found += differences(before[name], now.get(name, "missing"), f"{path} .{name}")
     return found
 
 

@@ -12,7 +12,6 @@ from support.web.fleet import break_redis, fleet
 from support.web.world import WRITE, World, serving
 
 from watchtower.core.model import Level
-from watchtower.core.rules import action_links
 
 pytestmark = [
     pytest.mark.skipif(chromium_path() is None, reason="needs chromium"),
@@ -29,7 +28,7 @@ def _scenes(count: int) -> list[tuple[World, list[str]]]:
     (sent,) = broken.snap.state.notifications
     paths = ["/", "/services/shop", "/incidents", "/incidents/1", "/notifications", f"/notifications/{sent}"]
     paths += ["/channels", "/uptime", "/?select=yes"]
-    paths += ["/cluster", "/silences", "/login", f"/a/1/{action_links.code(broken.snap.settings, 1, '')}"]
+    paths += ["/cluster", "/silences", "/login", f"/a/1/{broken.link_code(1)}"]
     return [(broken, paths), (blind, ["/"]), (fleet(0), ["/"])]
 
 

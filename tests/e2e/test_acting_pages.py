@@ -15,7 +15,6 @@ from support.web.world import NOW, WRITE, World, serving, world
 
 from watchtower.core.formatting import utc
 from watchtower.core.model import ChannelRow, Level, Muted, MuteReason, NoticeKind, Opinion, Stage
-from watchtower.core.rules import action_links
 
 pytestmark = [
     pytest.mark.skipif(chromium_path() is None, reason="needs chromium"),
@@ -51,7 +50,7 @@ def test_an_undeliverable_alert_is_shown_on_every_page() -> None:
     async def main() -> None:
         made = _broken()
         made.turn(settings=replace(made.snap.settings, channels={}))
-        code = action_links.code(made.snap.settings, 17, "")
+        code = made.link_code(17)
         (told,) = made.snap.state.notifications
         paths = ["", "services/shop", "incidents", "incidents/17", "notifications", f"notifications/{told}"]
         paths += ["silences", "login", "incidents/99", f"a/17/{code}", "a/17/nonsense"]
@@ -100,7 +99,7 @@ def test_the_link_of_a_message_acts_without_logging_in() -> None:
             settings=replace(made.snap.settings, http=replace(made.snap.settings.http, anonymous_read=False))
         )
         async with serving(made) as (server, _), chromium() as tab:
-            path = f"/a/17/{action_links.code(made.snap.settings, 17, '')}"
+            path = f"/a/17/{made.link_code(17)}"
             await tab.call(
                 "Emulation.setDeviceMetricsOverride", width=360, height=800, deviceScaleFactor=1, mobile=True
             )

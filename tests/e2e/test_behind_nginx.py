@@ -20,7 +20,6 @@ from support.web.world import WRITE, World, serving, world
 
 from watchtower.config.loader import load
 from watchtower.core.model import Level
-from watchtower.core.rules import action_links
 from watchtower.core.settings import Settings
 
 pytestmark = [
@@ -63,7 +62,7 @@ async def go(tab: Tab, url: str) -> None:
 
 async def acknowledge(tab: Tab, made: World, base: str) -> list[str]:
     """Acknowledge one incident by its link and the other after a login; return the authors."""
-    await go(tab, f"{base}/a/17/{action_links.code(made.snap.settings, 17, '')}")
+    await go(tab, f"{base}/a/17/{made.link_code(17)}")
     await tab.evaluate("document.querySelector('main form button').click()")
     await tab.wait("document.body.innerText.toLowerCase().includes('acknowledged by')")
     await go(tab, f"{base}/login")

@@ -27,6 +27,7 @@ from watchtower.core.revisions.editing import Editor
 from watchtower.core.rules.access import HostToken, Knowledge
 from watchtower.core.settings import Channel
 from watchtower.core.status import Snapshot, Submit
+from watchtower.core.verdicts.selfcheck import JOINING
 from watchtower.core.view import clock_error_s, is_clock_off
 from watchtower.web.auth import ALERTMANAGER_PATH, Scope
 
@@ -36,6 +37,8 @@ JSON: Final = "application/json; charset=utf-8"
 COMPRESS_IN_THREAD_BYTES: Final = 32_768
 BODY_BYTES_MAX: Final = 32_768
 """This fits the longest post. A character takes up to 12 bytes in a form, or escaped in JSON."""
+GATE_S: Final = 8.0
+GATE_STEP_S: Final = 0.05
 BODY_S: Final = 30.0
 PROPOSE_S: Final = 5.0
 NOT_KNOWN: Final = "not known"
@@ -177,6 +180,15 @@ class Control:
     knowledge: Callable[[], Knowledge] = lambda: Knowledge.KNOWN
     is_last_resort: Callable[[], Awaitable[bool]] | None = None
     host_token: Callable[[], Awaitable[HostToken | None]] | None = None
+
+
+async def await_gate(snapshot: Callable[[], Snapshot]) -> None:
+    """A new cluster has a leader a moment before it takes writes, and Prometheus does not try again."""
+    for _ in range(round(GATE_S / GATE_STEP_S)):
+        snap = snapshot()
+        if not snap.cluster.can_write or upgrade.write_refusal(snap.state, snap.view, snap.now) != JOINING:
+            return
+        await asyncio.sleep(GATE_STEP_S)  # noqa: TID251 - a snapshot has no event
 
 
 class Resource:

@@ -88,6 +88,7 @@ from watchtower.web.routes import (
     ErrorDoc,
     HttpError,
     Route,
+    await_gate,
     error_response,
     is_text_error,
     json_response,
@@ -340,7 +341,8 @@ class WebServer:
             request = request.clone(client_max_size=route.bytes_max, client_max_fields=_FIELDS_MAX)
         # A request counts only once it is complete, so that slow senders cannot use up the limit.
         await receive_body(request)
-        is_write = route.method != "GET" and not route.path.startswith(("/peer/", "/-/"))
+        if is_write := route.method != "GET" and not route.path.startswith(("/peer/", "/-/")):
+            await await_gate(self._snapshot)
         if is_write or request.body_exists:  # the token may have been revoked meanwhile
             await self._admit(route, request)
         if self._requests >= self._requests_max:

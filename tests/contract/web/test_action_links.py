@@ -12,7 +12,6 @@ from support.web.world import NOW, World, serving, world
 from watchtower.core.commands import Acknowledge, Answer, SetSilence
 from watchtower.core.history.archive import Archive, changed_records
 from watchtower.core.model import Acknowledgement, Matcher, SilenceKind, State
-from watchtower.core.rules import action_links
 from watchtower.core.secret import Secret
 from watchtower.web.actions import LINK_GRACE_S
 
@@ -29,7 +28,7 @@ def shop_down(**http: Any) -> World:
 
 def link(made: World, number: int = 17) -> str:
     """The path that a message about the incident carries."""
-    return f"/a/{number}/{action_links.code(made.snap.settings, number, '')}"
+    return f"/a/{number}/{made.link_code(number)}"
 
 
 def call(made: World, method: str, path: str, **more: Any) -> tuple[int, str]:
@@ -111,7 +110,7 @@ def test_a_webhook_receiver_posts_json() -> None:
 
 def test_a_link_fits_one_incident_and_no_other() -> None:
     made = shop_down()
-    word = action_links.code(made.snap.settings, 17, "")
+    word = made.link_code(17)
     for path in (
         f"/a/18/{word}",
         f"/a/17/{word[:-1]}",

@@ -98,6 +98,20 @@ def test_acting_needs_scope_write(method: str, path: str, body: dict[str, Any]) 
     assert len(made.submitted) == 2
 
 
+def test_a_write_waits_for_the_gate_of_a_new_cluster() -> None:
+    made = shop_down()
+    state = made.snap.state
+    made.turn(state=replace(state, gate=1))
+
+    async def main() -> None:
+        async with serving(made) as (_, http):
+            asyncio.get_running_loop().call_later(0.3, made.apply, state)
+            await http.post("/api/v1/incidents/17/notes", json={"text": "x"}, headers=bearer(WRITE))
+
+    asyncio.run(main())
+    assert len(made.submitted) == 1
+
+
 def test_a_write_beside_a_release_that_is_too_old_is_refused_with_the_way_out() -> None:
     made = shop_down()
     rows = made.snap.state.peers

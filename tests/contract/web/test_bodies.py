@@ -9,8 +9,6 @@ import logging
 import pytest
 from support.web.world import ADMIN, World, eventually, serving, world
 
-from watchtower.core.rules import action_links
-
 PATHS = ("/login", "/a/17/{code}", "/silences", "/incidents/17/ack", "/api/v1/silences")
 FORM = "application/x-www-form-urlencoded"
 PART = b'--x\r\nContent-Disposition: form-data; name="by"\r\n\r\n'
@@ -35,7 +33,7 @@ def head(path: str, kind: str, length: int) -> bytes:
 def broken(made: World) -> list[str]:
     """Every kind of path that takes a body, with an incident to act on."""
     made.open("shop", 17)
-    return [path.replace("{code}", action_links.code(made.snap.settings, 17, "")) for path in PATHS]
+    return [path.replace("{code}", made.link_code(17)) for path in PATHS]
 
 
 @pytest.mark.parametrize(("kind", "said"), UNREADABLE)

@@ -34,7 +34,6 @@ from watchtower.core.model import (
     Stage,
     Step,
 )
-from watchtower.core.rules import action_links
 from watchtower.notify.messages.wording import links as message_links
 from watchtower.notify.messages.wording import overview
 
@@ -262,7 +261,7 @@ def test_text_from_users_and_providers_is_escaped_on_every_page() -> None:
             channels={"chat": ChannelRow(trouble=HOSTILE)},
         )
     )
-    link = f"/a/17/{action_links.code(made.snap.settings, 17, '')}"
+    link = f"/a/17/{made.link_code(17)}"
     key = next(iter(items))
     for path in (
         "/",

@@ -12,7 +12,6 @@ from support.web.world import WRITE, World, ask, bearer, serving, world
 
 from watchtower.config.loader import load
 from watchtower.core.commands import Acknowledge, SetSilence
-from watchtower.core.rules import action_links
 from watchtower.web.auth import COOKIE
 
 PUBLIC = "https://watch.example.com"
@@ -48,7 +47,7 @@ def post(made: World, path: str, *, login: bool = False, **more: Any) -> tuple[i
 
 def link(made: World) -> str:
     """The path that a message about the incident carries."""
-    return f"/a/17/{action_links.code(made.snap.settings, 17, '')}"
+    return f"/a/17/{made.link_code(17)}"
 
 
 @pytest.mark.parametrize(

@@ -39,6 +39,7 @@ from watchtower.core.model import (
     Verdict,
     Vote,
 )
+from watchtower.core.rules import action_links
 from watchtower.core.secret import Secret
 from watchtower.core.settings import (
     Channel,
@@ -315,6 +316,10 @@ class World:
         """Set the status of `service`."""
         self.held_verdicts = {**self.held_verdicts, service: held_verdict(level, reason, **counts)}
         self.turn(view=replace(self.snap.view, held_verdicts=self.held_verdicts))
+
+    def link_code(self, number: int) -> str:
+        """The code in the link of an incident's alerts."""
+        return action_links.code(self.snap.settings, number, outbox.ledger_mark_of(self.snap.state, number))
 
     def open(self, service: str, number: int, level: Level = Level.DOWN, reason: str = "timeout") -> None:
         """Open incident `number` of `service`, with what each peer saw."""
