@@ -170,7 +170,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
 
 def _may_skip(item: pytest.Item, reason: str) -> bool:
     """Hypothesis skips a property for which the search has saved no example."""
-    is_replay = item.config.option.hypothesis_profile == "saved"
+    is_replay = item.config.getoption("hypothesis_profile", None) == "saved"
     return bool(ALLOWED_SKIP.search(reason)) or (is_replay and "told to run no" in reason)
 
 

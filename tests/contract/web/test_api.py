@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 from support.web.world import READ, WRITE, World, bearer, http_service, serving, settings, world
 
-from watchtower.core.model import Level, Opinion, Stage
+from watchtower.core.model import COMMAND_VERSION, Level, Opinion, Stage
 from watchtower.errors import ClusterError
 
 
@@ -200,7 +200,7 @@ def test_peers_show_version_config_role_lease_clock_and_link() -> None:
         assert peers[1]["lease"] == {"epoch": 4, "renewals": 0, "length_ms": 6000}
         assert peers[1]["clock_offset_s"] == 0.012
         assert peers[1]["config_in_force"] is True
-        assert peers[1]["command_version"] == 1
+        assert peers[1]["command_version"] == COMMAND_VERSION
 
     asyncio.run(main())
 

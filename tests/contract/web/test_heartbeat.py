@@ -126,7 +126,7 @@ def test_a_refused_ping_is_recorded_when_the_log_is_back(path: str, again: int) 
 
 
 def test_a_ping_that_the_ledger_cannot_store_is_refused_permanently(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peers, "HEARTBEATS_MAX_AT_FIRST", 0)
+    monkeypatch.setattr(peers, "HEARTBEATS_MAX", 0)
 
     async def main() -> None:
         made = world()
@@ -256,7 +256,7 @@ def test_a_failure_counts_if_its_log_does_not_arrive_whole(
         ("/00", Signal.SUCCESS, 0),
         ("/1", Signal.FAIL, 1),
         ("/255", Signal.FAIL, 255),
-        ("/start?rid=8dbb7d4e-3a8b-4cf2-a7bc-3d7f5a2f9d11", Signal.START, 0),
+        ("/start?create=1", Signal.START, 0),
     ],
 )
 def test_the_last_path_segment_is_the_signal(word: str, signal: Signal, code: int) -> None:

@@ -17,6 +17,7 @@ from support.web.fleet import break_redis, fleet
 from support.web.world import NOW, World, http_service, serving, settings, world
 
 from watchtower.core.history.uptime import Status, Uptime, sample_spans
+from watchtower.core.ledger import outbox
 from watchtower.core.meanings import AttemptCause
 from watchtower.core.model import (
     Acknowledgement,
@@ -284,7 +285,11 @@ def test_text_from_users_and_providers_is_escaped_on_every_page() -> None:
 def test_every_link_of_a_message_leads_somewhere(subject: str) -> None:
     made = _troubled()
     made.open(subject, 18)
-    wanted = [*message_links(subject, made.snap.settings, incident=18), *overview(made.snap.settings)]
+    mark = outbox.ledger_mark_of(made.snap.state, 18)
+    wanted = [
+        *message_links(subject, made.snap.settings, incident=18, mark=mark),
+        *overview(made.snap.settings),
+    ]
     paths = {urlsplit(link.url) for link in wanted}
     assert len(paths) >= 3
     for url in paths:

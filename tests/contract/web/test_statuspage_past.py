@@ -180,7 +180,8 @@ def test_changed_maintenance_is_told(
             site.plan(*(work or (start, site.snap.now.wall - NOW + 1)))
         found.append(sorted(title[: -len(": API")] for id_, title in site.feed().items() if id_ not in seen))
         seen |= site.feed()
-    assert found[:2] == [["Planned maintenance"], news]
+    is_recorded = "Maintenance ended early" in news and not is_in_file  # the history has it then
+    assert found[:2] == [["Planned maintenance"], ["Maintenance completed"] * is_recorded + news]
     assert "Planned maintenance" in found[2]
 
 

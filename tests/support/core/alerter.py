@@ -41,7 +41,7 @@ prometheus: {labels: [team]}
 @contextmanager
 def without_courses() -> Iterator[None]:
     """Incidents open as the releases before 0.13.0 stored them, and as those from Prometheus still do."""
-    with patch.object(problems, "applies", return_value=False):
+    with patch.object(problems, "applies", lambda _context, _subject: False):
         yield
 
 

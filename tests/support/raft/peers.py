@@ -13,8 +13,8 @@ from watchtower.clock import SystemClock
 from watchtower.cluster.raft.node import Cluster, RaftThread
 from watchtower.cluster.raft.replica import Replica
 from watchtower.cluster.storage.folder import Storage, open_folder
-from watchtower.core.commands import Found, Join
-from watchtower.core.model import State
+from watchtower.core.commands import Found, Join, Upgrade
+from watchtower.core.model import COMMAND_VERSION, State
 from watchtower.core.secret import Secret
 from watchtower.core.settings import ClusterSettings, HttpSettings, PeerSettings, Settings
 
@@ -93,17 +93,18 @@ class Peer:
         return bool(self.cluster.status().leader)
 
     async def found(self) -> None:
-        """Write the members into the ledger."""
+        """Write the members into the ledger, and raise its gate."""
         members = self.settings.cluster.peer_names
         await self.commit(
             lambda: self.cluster.submit(
                 Found(cluster=self.settings.cluster.name, members=members, at_wall=1.0), timeout_s=1.0
             )
         )
+        await self.commit(lambda: self.cluster.submit(Upgrade(version=COMMAND_VERSION), timeout_s=1.0))
 
     async def join(self) -> None:
         """Get a session."""
-        command = Join(boot_id=self.boot_id, version="0", command_version=1, at_wall=1.0)
+        command = Join(boot_id=self.boot_id, version="0", command_version=COMMAND_VERSION, at_wall=1.0)
         await self.commit(lambda: self.cluster.submit(command, timeout_s=1.0))
 
     async def commit(self, submit: Callable[[], object], within_s: float = PATIENCE_S) -> None:

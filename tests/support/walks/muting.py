@@ -13,6 +13,7 @@ from unittest import mock
 from msgspec import Struct
 from scenarios.script import Event, Script
 from scenarios.world import LONG_STEP_S, Process, World
+from support.core.alerter import without_courses
 from support.walks.driver import PEERS, Walk
 
 from watchtower.core.alerting import flapping
@@ -121,8 +122,8 @@ class CheckedWorld(World):
         self._counted = dict.fromkeys(CHANNELS, 0)
 
     def run(self) -> list[str]:
-        """Run the whole plan. Flapping ends within a minute."""
-        with mock.patch.object(flapping, "WINDOW_MIN_S", FLAPS_WITHIN_S):
+        """Run the whole plan, by the rules of flapping.py. Flapping ends within a minute."""
+        with without_courses(), mock.patch.object(flapping, "WINDOW_MIN_S", FLAPS_WITHIN_S):
             return super().run()
 
     def submit(self, process: Process, command: Command) -> Any:
@@ -144,6 +145,8 @@ class CheckedWorld(World):
     def _news(self) -> Iterator[Receipt]:
         for name, channel in self.channels.items():
             for item in channel.received[self._counted[name] :]:
+                if item.kind is NoticeKind.MISSED:  # it lists outages that have ended, and alerts none
+                    continue
                 for key in item.members or (item.id,):
                     told = self.state.notifications[key]
                     if told.kind.is_of_incident:
