@@ -142,6 +142,7 @@ class Trio:
             await self.make(name).cluster.start()
         await until(self.agreed, what="a leader that all know")
         await self.leader.found()
+        await until(self.equal, what="the gate on all peers")
         return self
 
     async def __aexit__(self, *_: object) -> None:
