@@ -92,6 +92,9 @@ class Story:
             return
         assert why.why in (MuteReason.HELD, MuteReason.SUPPRESSED)
         assert now_wall <= why.until_wall + SLACK_S, "it is hidden for longer than was said"
+        outage = incident.course.outage if incident.course else None
+        if outage and incident.grouped is None and incident.timeline[-1].at_wall == now_wall:
+            return  # its outage has just begun, and is grouped or alerted by the next pass
         if why.why is MuteReason.SUPPRESSED:
             assert incident.grouped is not None
             assert now_wall <= incident.grouped.since_wall + HIDE_S + SLACK_S
