@@ -153,7 +153,7 @@ def test_without_the_key_only_what_lacks_its_secret_is_disabled(site: Site) -> N
     wait_for(lambda: site.open_incidents() == {"shop", "cluster"}, 120, "the channel's incident ends")
     draft = site.disk("a") / "a/revisions/restored.yaml"
     draft.write_text(re.sub(r"\?__secret_\w+|watchdog:.*", "", draft.read_text()))
-    site.must("apply", str(draft), "--yes")
+    site.must("apply", str(draft), "--yes", "--overwrite")
     wait_for(lambda: site.open_incidents() == {"shop"}, 120, "the cluster's incident ends")
     wait_for(lambda: len(site.titles("/", "cluster")) > 1, 60, "its recovery")
     assert [len(site.titles("/", word)) for word in ("channel team", "cluster")] == [2, 2]
