@@ -268,7 +268,7 @@ class Kubelet:
         (container,) = pod["spec"]["containers"]
         owner = pod["metadata"].get("ownerReferences", [{}])[0].get("kind")
         if owner == "Job":
-            code = self._process(pod, *container["command"], *container["args"]).poll()
+            code = self._process(pod, *container["command"], *container.get("args", ())).poll()
             return {None: "Running", 0: "Succeeded"}.get(code, "Failed"), False
         if owner == "StatefulSet":
             network = pod["metadata"]["name"][-1]
