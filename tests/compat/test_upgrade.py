@@ -157,7 +157,7 @@ def test_other_clusters(
     cluster = upgrade.cluster
     cluster.launch(*names)
     for peer in names.removesuffix(witness):
-        if peer + witness == names[-2:]:
+        if witness and peer + witness == names[-2:]:
             # The last peer leaves the lease to the others, so they raise the gate, at which it stops.
             last = cluster.processes.pop(witness)
             stack.callback(stop, last, signal.SIGKILL)
