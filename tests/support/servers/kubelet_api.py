@@ -50,6 +50,10 @@ def kubelet_api(host: str, port: int, tls: ssl.SSLContext, logs: Path, in_pod: I
         finally:
             loop.call_soon_threadsafe(loop.stop)
             thread.join()
+            # An orderly end of TLS waits for the client, and so would outlive the loop.
+            for connection in runner.server.connections:
+                if connection.transport:
+                    connection.transport.abort()
             loop.run_until_complete(runner.cleanup())
 
 
