@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import time
 
 import pytest
-from support.cluster.manual import OWN, installed, lines, recipe, section, steps
+from support.cluster.manual import OWN, check_out, installed, lines, recipe, section, steps
 from support.cluster.processes import PEERS, wait_for
-from support.repo.releases import TOO_OLD, package_of, previous_commit
+from support.repo.releases import TOO_OLD, previous_commit
 
 from watchtower import __version__
 from watchtower.core.model import COMMAND_VERSION
@@ -52,7 +51,8 @@ def test_from_nothing_to_an_alert(tmp_path, measured):
         _use_a_checkout(hosts)
         _install_bundles(hosts)
         site.shop.status = 200
-        (shop,) = re.findall(r"(?m)^\[DOWN\] (\S+)", alerts.read_text())
+        shop, *further = re.findall(r"(?m)^\[DOWN\] (\S+)", alerts.read_text())
+        assert not further, alerts.read_text()
         wait_for(lambda: f"[RECOVERED] {shop} " in alerts.read_text(), 90, "the recovery")
         wait_for(lambda: ALL_CLEAR in alerts.read_text().rpartition(CUT_OFF)[2], 120, "the all-clear")
         text = alerts.read_text()
@@ -169,7 +169,7 @@ def test_the_previous_release_is_upgraded_host_by_host(tmp_path):
         for name in PEERS:
             hosts.output(name, f"{witness}; sudo watchtower install")
         (command,) = lines(steps(section(RESTARTS, "Upgrades"))[4])
-        _update_the_checkout(hosts, tmp_path)
+        _update_the_checkout(hosts)
         site.shop.status = 503
         printed = hosts.output(OWN, command)
         assert re.findall(r"Peer (\w) is running and has joined", printed) == ["c", "a", "b"]
@@ -188,7 +188,7 @@ def test_an_older_release_is_refused_until_all_peers_are_stopped(tmp_path):
     with installed(tmp_path, commit=TOO_OLD) as site:
         hosts = site.hosts
         stop, command = lines(section(RESTARTS, "Upgrade from an older release"))
-        _update_the_checkout(hosts, tmp_path)
+        _update_the_checkout(hosts)
         state = f"{PROCESS}; watchtower --version; ls /opt/watchtower"
         before = hosts.output("a", state)
         printed = hosts.output(OWN, f"! {command}")
@@ -201,18 +201,9 @@ def test_an_older_release_is_refused_until_all_peers_are_stopped(tmp_path):
         _assert_upgraded_and_alerting(site)
 
 
-def _update_the_checkout(hosts, folder):
+def _update_the_checkout(hosts):
     """Step 3 of the manual."""
-    hosts.output(OWN, "rm -r watchtower/watchtower")
-    copy = [
-        "scp",
-        "-F",
-        hosts.ssh_config,
-        "-r",
-        package_of("HEAD", folder / "new"),
-        f"host-{OWN}:watchtower/",
-    ]
-    subprocess.run(copy, check=True)
+    check_out(hosts, "HEAD")
     for line in lines(steps(section(RESTARTS, "Upgrades"))[3]):
         hosts.output(OWN, line)
 

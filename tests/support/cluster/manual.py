@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import shutil
 import subprocess
 import sys
 import textwrap
@@ -17,7 +16,6 @@ from support.cluster.machines import Machines, machines
 from support.cluster.networks import Networks
 from support.cluster.processes import PEERS, Target
 from support.ports import free_port
-from support.repo.releases import package_of
 from support.repo.source import ROOT
 
 OWN = "o"
@@ -73,21 +71,23 @@ def channel(networks, file):
         yield f"json://{networks.gateway}:{networks.forward(port)}"
 
 
+def check_out(hosts, commit):
+    """Give the operator's machine, which has no git, the files of a commit."""
+    archive = subprocess.check_output(["git", "archive", "--prefix=watchtower/", commit], cwd=ROOT)
+    unpack = ["ssh", "-F", hosts.ssh_config, f"host-{OWN}", "rm -rf watchtower && tar x"]
+    subprocess.run(unpack, input=archive, check=True)
+
+
 @contextlib.contextmanager
-def installed(folder, spare=(), commit=""):
-    """Follow the recipe, with the package of an earlier `commit` if one is given."""
-    subprocess.run(["git", "clone", "--quiet", ROOT, folder / "watchtower"], check=True)
-    if commit:
-        shutil.rmtree(folder / "watchtower/watchtower")
-        package_of(commit, folder / "watchtower")
+def installed(folder, spare=(), commit="HEAD"):
+    """Follow the recipe with a checkout of `commit`."""
     with contextlib.ExitStack() as stack:
         networks = stack.enter_context(Networks((*PEERS, OWN, *spare)))
         hosts = stack.enter_context(machines(folder, networks))
         shop = stack.enter_context(contextlib.closing(Target(networks.gateway)))
         url = stack.enter_context(channel(networks, folder / "alerts"))
         answers = f"\nhost-a host-b host-c\n{shop.url}\n{url}\n"
-        copy = ["scp", "-F", hosts.ssh_config, "-r", "watchtower", f"host-{OWN}:"]
-        subprocess.run(copy, cwd=folder, check=True)
+        check_out(hosts, commit)
 
         began = time.monotonic()
         printed = "".join(hosts.output(OWN, line, answers * line.endswith("init")) for line in recipe())
