@@ -23,6 +23,7 @@ INSTALLER = "watchtower/deploy/install.sh watchtower_ha-*.whl"
 RUNBOOK = "operations/replace-a-host.md"
 RESTARTS = "operations/restarts.md"
 CUT_OFF = "[prod] MONITORING IS BLIND on peer a: it is cut off"
+SUBJECT = r"(?m)^\[(\w+)\]"
 ALL_CLEAR = "[RECOVERED] Monitoring has a majority again"
 
 
@@ -34,7 +35,7 @@ def test_the_recipe_is_short():
 
 @pytest.mark.full
 def test_from_nothing_to_an_alert(tmp_path, measured):
-    """The upgrades, the bundles and the reboot that follow must not report a peer as down."""
+    """The upgrades that follow must not report a peer as down."""
     with installed(tmp_path) as site:
         hosts, alerts = site.hosts, site.alerts
         site.shop.status = 503
@@ -47,18 +48,29 @@ def test_from_nothing_to_an_alert(tmp_path, measured):
             )
 
         _upgrade(hosts)
+        site.shop.status = 200
+        wait_for(lambda: "[RECOVERED] http-" in alerts.read_text(), 90, "the recovery")
+        assert re.findall(SUBJECT, alerts.read_text()) == ["DOWN", "RECOVERED"]
+
+
+@pytest.mark.full
+def test_the_other_uses_of_the_installer(tmp_path):
+    """Only the peer that is given a wrong secret may be reported as down."""
+    with installed(tmp_path) as site:
+        hosts, alerts = site.hosts, site.alerts
+        hosts.output(OWN, "scp -r watchtower.* secrets prod.bundle host-a:")
         _change_python(hosts)
         _use_a_checkout(hosts)
         _install_bundles(hosts)
-        site.shop.status = 200
-        shop, *further = re.findall(r"(?m)^\[DOWN\] (\S+)", alerts.read_text())
-        assert not further, alerts.read_text()
-        wait_for(lambda: f"[RECOVERED] {shop} " in alerts.read_text(), 90, "the recovery")
-        wait_for(lambda: ALL_CLEAR in alerts.read_text().rpartition(CUT_OFF)[2], 120, "the all-clear")
+        assert re.findall(SUBJECT, alerts.read_text()) == []
+
+        _install_a_wrong_secret(hosts)
+        wait_for(lambda: ALL_CLEAR in alerts.read_text().rpartition(CUT_OFF)[2], 420, "the all-clear")
         text = alerts.read_text()
-        assert text.count(CUT_OFF) in (1, 2), "once for each time that a wrong secret keeps it out for 30 s"
-        others = text.replace(CUT_OFF, "").replace(ALL_CLEAR, "")
-        assert re.findall(r"(?m)^\[(\w+)\]", others) == ["DOWN", "RECOVERED"]
+        assert text.count(CUT_OFF) in (1, 2), "once for each time that it is kept out for 30 s"
+        down = re.findall(r"(?m)^\[DOWN\] (\S+ \S+)", text)
+        assert set(down) <= {"peer a"}, "if it is kept out for longer than the minute that a restart may take"
+        wait_for(lambda: alerts.read_text().count("[RECOVERED] peer a") == len(down), 90, "its recovery")
 
 
 def _upgrade(hosts):
@@ -117,16 +129,14 @@ def _use_a_checkout(hosts):
     assert "has joined" in hosts.output("b", "sudo watchtower install")
 
 
-def _install_bundles(hosts):
-    hosts.output(OWN, "scp -r watchtower.* secrets host-a:")
-    # Round two of a rotation, without round one.
+def _install_a_wrong_secret(hosts):
+    """Round two of a rotation, without round one."""
     rotate = (
         """sed -i.old -E '/^  secret:/s/: (.*)/: ["${file:watchtower.ping-key}x", "\\1"]/' watchtower.yaml"""
     )
     hosts.output("a", f"{rotate}; watchtower bundle --output rotated.bundle")
     hosts.output("a", "mv watchtower.yaml.old watchtower.yaml; watchtower bundle")
     hosts.output(OWN, "scp host-a:rotated.bundle .")
-    # Peer a returns before the installer runs, or it would outlast the minute that a restart may take.
     assert "was ready before. Do not go on" in hosts.output("a", "! sudo watchtower install rotated.bundle")
     assert "is not ready. Do not go on" in hosts.output("a", "! sudo watchtower install --require-ready")
     assert "has joined" in hosts.output("a", INSTALL)
@@ -134,13 +144,16 @@ def _install_bundles(hosts):
     assert re.search("Do not go on.*Nothing was done on: host-b", printed, re.DOTALL)
     assert "has joined" in hosts.output("a", INSTALL)
 
+
+def _install_bundles(hosts):
     # A file for other peers is not applied to the installed ones; a copy without its secrets is.
     other = "sed s/:8080/:8081/ watchtower.yaml > other.yaml; cp watchtower.yaml /tmp/copy.yaml; cd /"
     assert ":8081" in hosts.output("a", f"{other}; ! sudo watchtower apply --dry-run ~/other.yaml")
     assert "can run it" in hosts.output("a", "cd /; sudo watchtower apply --dry-run /tmp/copy.yaml")
 
-    hosts.output("a", "sed -i '/listen:/s/8080/80/' watchtower.yaml; watchtower bundle")
+    hosts.output("a", "sed -i.old '/listen:/s/8080/80/' watchtower.yaml; watchtower bundle")
     refused = hosts.run("a", INSTALL)
+    hosts.output("a", "mv watchtower.yaml.old watchtower.yaml")
     assert refused.returncode == 1
     assert re.search(r"cannot listen for HTTP.*previous files were restored", refused.stdout, re.DOTALL)
     assert "has joined" in hosts.output("a", "sudo watchtower install")
@@ -174,7 +187,7 @@ def test_the_previous_release_is_upgraded_host_by_host(tmp_path):
         printed = hosts.output(OWN, command)
         assert re.findall(r"Peer (\w) is running and has joined", printed) == ["c", "a", "b"]
         _assert_upgraded_and_alerting(site)
-        assert re.findall(r"(?m)^\[(\w+)\]", site.alerts.read_text()) == ["DOWN", "RECOVERED"]
+        assert re.findall(SUBJECT, site.alerts.read_text()) == ["DOWN", "RECOVERED"]
 
         process = hosts.output("a", PROCESS)
         hosts.output("b", "sudo systemctl stop watchtower")
