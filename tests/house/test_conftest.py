@@ -43,6 +43,8 @@ def start(tmp_path):
             (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
             (tmp_path / name).write_text(text)
         command = [sys.executable, "-m", "pytest", "-v", "-prandomly", "-ptimeout", "-pxdist", *arguments]
+        # In the usual folder, it would end by deleting the files of earlier runs. That can take minutes.
+        command.append(f"--basetemp={tmp_path / 'temporary'}")
         environ = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
         environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
         return subprocess.Popen(command, cwd=tmp_path, env=environ, stdout=subprocess.PIPE, text=True)
