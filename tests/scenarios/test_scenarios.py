@@ -59,16 +59,20 @@ FURTHER_VARIANTS = (
 """These are long tests: each takes seconds, and a script of the same topic shows the basic rule."""
 
 
+def name_of(path: Path) -> str:
+    return f"{path.parent.name}/{path.stem}"
+
+
 def case_of(path: Path):
-    name = f"{path.parent.name}/{path.stem}"
+    name = name_of(path)
     if name in FURTHER_VARIANTS:
         return pytest.param(path, id=name, marks=pytest.mark.full)
     return pytest.param(path, id=name, marks=pytest.mark.slow if read(path).until_s >= SLOW_FROM_S else ())
 
 
 @pytest.mark.parametrize("path", [case_of(path) for path in index.SCRIPTS])
-def test_scenario(path: Path, full: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The script gives its golden trace and keeps the delivery guarantees; so do full passes."""
+def test_scenario(path: Path) -> None:
+    """The script gives its golden trace and keeps the delivery guarantees."""
     script = read(path)
     world = World(script)
     trace = "\n".join(world.run()) + "\n"
@@ -77,11 +81,17 @@ def test_scenario(path: Path, full: bool, monkeypatch: pytest.MonkeyPatch) -> No
         path.write_text(f"{script.text}---\n{trace}")
     else:
         assert trace == script.golden
-    if full:
-        monkeypatch.setattr(Observer, "observe", staticmethod(evaluate.observe))
-        monkeypatch.setattr(Agenda, "update", lambda *_: None)  # a full pass needs no agenda
-        monkeypatch.setattr(Agenda, "decide", staticmethod(full_pass))
-        assert "\n".join(World(read(path)).run()) + "\n" == trace
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("path", index.SCRIPTS, ids=name_of)
+def test_full_passes_give_the_same_trace(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Looking only at what has changed loses nothing."""
+    monkeypatch.setattr(Observer, "observe", staticmethod(evaluate.observe))
+    monkeypatch.setattr(Agenda, "update", lambda *_: None)  # a full pass needs no agenda
+    monkeypatch.setattr(Agenda, "decide", staticmethod(full_pass))
+    script = read(path)
+    assert "\n".join(World(script).run()) + "\n" == script.golden
 
 
 def check_promises(world: World) -> None:
