@@ -6,6 +6,7 @@ Raft thread goes on, `clock 3600` shifts its wall clock by that many seconds fro
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import sys
@@ -21,7 +22,8 @@ def inject(_number: int, _frame: object) -> None:
     """Inject the fault that the file describes, in the thread of the event loop."""
     kind, amount = Path(os.environ["WT_FAULT"]).read_text().split()
     if kind == "block":
-        time.sleep(float(amount))
+        # The signal may have come while the loop holds a lock that the Raft and links threads need.
+        asyncio.get_running_loop().call_soon_threadsafe(time.sleep, float(amount))
     elif kind == "clock":
         shift_s = float(amount)
         time.time = lambda: _true_time() + shift_s
