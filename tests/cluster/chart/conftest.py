@@ -8,11 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.cluster.networks import Networks
-from support.servers.chart import (
-    Release,
-    cluster,
-    prepare,
-)
+from support.servers.chart import Release, cluster, prepare
 from support.servers.kubernetes import ControlPlane, Kubelet
 
 

@@ -18,14 +18,7 @@ from ruamel.yaml import YAML
 from support.cli.commands import refusing_address
 from support.cluster.processes import ADMIN_TOKEN, Cluster, Target, running, wait_for
 from support.repo.source import ROOT
-from support.servers.chart import (
-    CONFIG,
-    EXPOSED,
-    SERVICE_MONITORS,
-    Release,
-    prepare,
-    upgrade,
-)
+from support.servers.chart import CONFIG, EXPOSED, SERVICE_MONITORS, Release, prepare, upgrade
 from support.servers.kubernetes import ControlPlane
 from support.sinks.http import HttpSink
 

@@ -2,33 +2,32 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import subprocess
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.cluster.networks import Networks
 from support.repo.releases import TOO_OLD, package_of, previous_commit
 from support.repo.source import ROOT
-from support.servers.chart import (
-    CONFIG,
-    EXPOSED,
-    ZONES,
-    Release,
-    cluster,
-    prepare,
-)
+from support.servers.chart import CONFIG, EXPOSED, ZONES, Release, cluster
 from support.servers.containers import commands
-from support.servers.kubernetes import ASSIGNED_ID, Kubelet
+from support.servers.kubernetes import ASSIGNED_ID, ControlPlane
 from support.sinks.http import HttpSink
 
 from watchtower import __version__
 from watchtower.core.model import COMMAND_VERSION
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.parametrize("release", ["watchtower"], indirect=True)]
+
+
+@pytest.fixture
+def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
+    """One for each test, because the commands are typed word for word, with the manual's namespace."""
+    with cluster(tmp_path_factory.mktemp("kubernetes")) as made:
+        yield made
 
 
 class Operator:
@@ -60,64 +59,47 @@ class Operator:
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("is_too_old", [False, True])
-def test_the_upgrades_of_the_manual(tmp_path: Path, *, is_too_old: bool) -> None:
-    (tmp_path / "plane").mkdir()
-    (pods := tmp_path / "pods").mkdir()
-    with (
-        cluster(tmp_path / "plane") as plane,
-        Networks(tuple("012")) as networks,
-        contextlib.closing(Kubelet(plane, "watchtower", networks, pods)) as kubelet,
-    ):
-        prepare(plane, "watchtower")
-        release = Release(plane, kubelet, "watchtower", networks)
-        operator = Operator(release, tmp_path / "checkout")
-        kubelet.packages["old"] = package_of(TOO_OLD if is_too_old else previous_commit(), tmp_path / "old")
-        image = {"repository": "registry.example.com/watchtower", "tag": "old"}
-        values = json.dumps({"image": image, "config": CONFIG, "http": EXPOSED["http"]})
-        (file := operator.folder / "values.yaml").write_text(values)
-        operator.run(commands("kubernetes.md", "Install")[1].splitlines()[0])
-        release.rolled_out()
-        release.wait_up("first")
-        old = kubelet.ready
+def test_the_upgrades_of_the_manual(release: Release, tmp_path: Path, *, is_too_old: bool) -> None:
+    kubelet = release.kubelet
+    operator = Operator(release, tmp_path / "checkout")
+    kubelet.packages["old"] = package_of(TOO_OLD if is_too_old else previous_commit(), tmp_path / "old")
+    image = {"repository": "registry.example.com/watchtower", "tag": "old"}
+    values = json.dumps({"image": image, "config": CONFIG, "http": EXPOSED["http"]})
+    (file := operator.folder / "values.yaml").write_text(values)
+    operator.run(commands("kubernetes.md", "Install")[1].splitlines()[0])
+    release.rolled_out()
+    release.wait_up("first")
+    old = kubelet.ready
 
-        file.write_text(values.replace('"old"', '"new"'))
-        one_by_one, all_at_once = commands("kubernetes.md", "Upgrade")
-        operator.run(one_by_one.partition("&&")[0])
-        if is_too_old:
-            release.until(lambda: "stop all peers" in (pods / "watchtower-2.log").read_text(), "the reason")
-            until = time.monotonic() + 20
-            release.until(lambda: time.monotonic() > until, "time for the rollout to go on")
-            assert len(kubelet.ready) == len(kubelet.ready & old) == 2
-            assert release.read("cluster")["gate"] < COMMAND_VERSION
-            assert release.read("status")["alerter"] in ("watchtower-0", "watchtower-1")
-            operator.run(all_at_once)
-        else:
-            assert release.rolled_out() == 2
-        operator.wait_whole()
-        release.wait_up("first")
-        upgraded = release.read("cluster")
-        assert upgraded["gate"] == COMMAND_VERSION
-        assert [peer["version"] for peer in upgraded["peers"]] == [__version__] * 3
+    file.write_text(values.replace('"old"', '"new"'))
+    one_by_one, all_at_once = commands("kubernetes.md", "Upgrade")
+    operator.run(one_by_one.partition("&&")[0])
+    if is_too_old:
+        release.until(lambda: "stop all peers" in (tmp_path / "watchtower-2.log").read_text(), "the reason")
+        until = time.monotonic() + 20
+        release.until(lambda: time.monotonic() > until, "time for the rollout to go on")
+        assert len(kubelet.ready) == len(kubelet.ready & old) == 2
+        assert release.read("cluster")["gate"] < COMMAND_VERSION
+        assert release.read("status")["alerter"] in ("watchtower-0", "watchtower-1")
+        operator.run(all_at_once)
+    else:
+        assert release.rolled_out() == 2
+    operator.wait_whole()
+    release.wait_up("first")
+    upgraded = release.read("cluster")
+    assert upgraded["gate"] == COMMAND_VERSION
+    assert [peer["version"] for peer in upgraded["peers"]] == [__version__] * 3
 
 
 @pytest.mark.timeout(1200)
-def test_the_recovery_commands_of_the_manual(tmp_path: Path) -> None:
-    """Word for word, so with a control plane of its own. The platform assigns the user ids."""
-    (tmp_path / "plane").mkdir()
-    (pods := tmp_path / "pods").mkdir()
-    with (
-        cluster(tmp_path / "plane") as plane,
-        Networks(tuple("0123")) as networks,
-        contextlib.closing(Kubelet(plane, "watchtower", networks, pods)) as kubelet,
-        kubelet.serving(),
-        HttpSink() as sink,
-    ):
-        prepare(plane, "watchtower")
-        release = Release(plane, kubelet, "watchtower", networks)
+def test_the_recovery_commands_of_the_manual(release: Release, tmp_path: Path) -> None:
+    """The platform assigns the user ids."""
+    kubelet, networks = release.kubelet, release.networks
+    with kubelet.serving(), HttpSink() as sink:
         operator = Operator(release, tmp_path / "checkout")
         values = {"zones": ZONES, "config": CONFIG, "http": EXPOSED["http"], "assignedUserIds": True}
         release.change(**values)
-        assert (pods / "0/watchtower/data").stat().st_uid == ASSIGNED_ID
+        assert (tmp_path / "0/watchtower/data").stat().st_uid == ASSIGNED_ID
         hook = f"{networks.gateway}:{networks.forward(sink.port)}"
         added = f"  added: {{url: 'tcp://127.0.0.1:8080', interval: 2s}}\nnotify: {{hook: 'json://me:typed-in@{hook}/'}}\n"
         (revision := tmp_path / "revision.yaml").write_text(kubelet.file.read_text() + added)

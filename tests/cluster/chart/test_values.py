@@ -15,17 +15,7 @@ from manifest import CHART, MANIFEST, TEMPLATE, VALUES, generated
 from ruamel.yaml import YAML
 from support.cluster.processes import wait_for
 from support.repo.source import ROOT
-from support.servers.chart import (
-    CONFIG,
-    EXPOSED,
-    IMAGE,
-    NODES,
-    SECRET,
-    ZONES,
-    Release,
-    prepare,
-    upgrade,
-)
+from support.servers.chart import CONFIG, EXPOSED, IMAGE, NODES, SECRET, ZONES, Release, prepare, upgrade
 from support.servers.kubernetes import ControlPlane
 
 from watchtower.config.loader import load
