@@ -9,12 +9,11 @@ its overdue steps.
 from __future__ import annotations
 
 import math
-from collections.abc import Container
 from itertools import pairwise
 from typing import Final
 
 from watchtower.core.alerting import routing
-from watchtower.core.alerting.context import Context, is_full, per_pass
+from watchtower.core.alerting.context import Context, per_pass
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Incident, NoticeKind, Notification, zero_if_future
@@ -55,7 +54,6 @@ def due_s(
     incident: Incident,
     elapsed_s: float,
     items: list[Notification],
-    just_notified: Container[str] = (),
 ) -> dict[Recipient, float]:
     """When each current recipient is due, in seconds after the first alert.
 
@@ -67,9 +65,9 @@ def due_s(
         firsts = (
             one for one in late if not one.after_s and (one.route, late[one]) == (call.route, since_wall)
         )
-        alerted = (_alerted_wall(context, one, items, just_notified) for one in firsts if call.after_s)
+        alerted = (_alerted_wall(context, one, items) for one in firsts if call.after_s)
         due[call] += elapsed_s - (now_wall - max(since_wall, min(alerted, default=since_wall)))
-    return due | _added_steps_s(context, due, now_wall - elapsed_s, items, just_notified)
+    return due | _added_steps_s(context, due, now_wall - elapsed_s, items)
 
 
 def _added_steps_s(
@@ -77,7 +75,6 @@ def _added_steps_s(
     due: dict[Recipient, float],
     began_wall: float,
     items: list[Notification],
-    just_notified: Container[str],
 ) -> dict[Recipient, float]:
     """The new times of the steps that were overdue when a configuration brought their first recipients.
 
@@ -87,7 +84,7 @@ def _added_steps_s(
     changed_s, found = context.state.config.at_wall - began_wall, {}
     for call in (one for one in due if one.after_s and due[one] < changed_s):
         chain = [one for one in due if (one.route, one.escalation) == (call.route, call.escalation)]
-        alerted = (_alerted_wall(context, one, items, just_notified) for one in chain if not one.after_s)
+        alerted = (_alerted_wall(context, one, items) for one in chain if not one.after_s)
         alerted_wall = min(alerted, default=0.0)
         alerted_s = alerted_wall - began_wall
         was_running = any(
@@ -101,10 +98,8 @@ def _added_steps_s(
     return found
 
 
-def _alerted_wall(
-    context: Context, call: Recipient, items: list[Notification], just_notified: Container[str]
-) -> float:
-    """When the recipient's first alert was queued: now if that is about to happen, and 0.0 if unknown."""
+def _alerted_wall(context: Context, call: Recipient, items: list[Notification]) -> float:
+    """When the recipient's first alert was queued: now if it waits for its group, and 0.0 if unknown."""
     now_wall = context.now.wall
     walls = (
         now_wall if item.is_held else zero_if_future(item.created_wall, now_wall)
@@ -112,8 +107,7 @@ def _alerted_wall(
         if item.kind in _FIRST_ALERTS and outbox.is_standing_alert(context.state, item)
         if item.channel == call.channel or routing.went_to(context, call, item)
     )
-    is_queued_now = call.channel in just_notified and not is_full(context, call.channel)
-    return min(walls, default=now_wall if is_queued_now else 0.0)
+    return min(walls, default=0.0)
 
 
 def _counts_from_wall(periods: list[tuple[float, float]], began_wall: float, after_s: float) -> float:

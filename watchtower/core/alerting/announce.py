@@ -12,7 +12,7 @@ says, and stop at an acknowledgement. Only the latest one due is sent.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -130,15 +130,17 @@ def _of_incident(
     if not is_supported(context, incident):
         return
     yield from _drop_after_handover(context, incident, items)
-    missing = dict(_missing_notifications(context, incident, items))
-    for channel, kind in missing.items():
+    news: list[Enqueue] = []
+    for channel, kind in _missing_notifications(context, incident, items):
         # The channel's latest notification makes the id unique, however many were pruned.
         before = max((item.order for item in items if item.channel == channel), default=0)
         number = f"{number_of(incident)}.{before}" if before else number_of(incident)
         note = muting.grouping_note(context, incident)
-        yield from enqueued(context, incident, kind, number, channel, items=items, note=note)
+        news += enqueued(context, incident, kind, number, channel, items=items, note=note)
+    yield from news
     yield from _drop_acknowledged(context, incident, items)
-    yield from follow_ups(context, incident, items, just_notified=set(missing))
+    if not news:  # follow-ups are timed from the alerts in the ledger
+        yield from follow_ups(context, incident, items)
 
 
 def number_of(incident: Incident) -> str:
@@ -418,24 +420,19 @@ def enqueued(
 # Escalation and reminders
 
 
-def follow_ups(
-    context: Context, incident: Incident, items: list[Notification], just_notified: set[str]
-) -> Iterator[Command]:
-    """The escalation steps and reminders that are due, given all notifications of the incident.
-
-    A channel that gets something else in this pass (`just_notified`, or a step) is not also reminded.
-    """
+def follow_ups(context: Context, incident: Incident, items: list[Notification]) -> Iterator[Command]:
+    """The escalation steps and reminders that are due. A channel that gets a step is not also reminded."""
     first = first_alert(context, incident, items)
-    if first is None or (first.is_retracted and just_notified):
-        return  # follow-ups are timed from the new alert
+    if first is None:
+        return
     if _no_longer_fails(context, incident):
         return
     elapsed_s = elapsed_since_s(context, first)
-    due_s = step_times_s(context, incident, elapsed_s, items, just_notified)
+    due_s = step_times_s(context, incident, elapsed_s, items)
     steps = tuple(_steps(context, incident, due_s, first=first, items=items))
     # A step would open a milder page right after that of the worsening.
     yield from (step for step in steps if not pagers.is_getting_worse(context, incident, step.draft.channel))
-    skipped = just_notified | {step.draft.channel for step in steps}
+    skipped = {step.draft.channel for step in steps}
     again = tuple(_pages_again(context, incident, items, skipped))
     yield from again
     skipped |= {page.draft.channel for page in again}
@@ -561,10 +558,9 @@ def step_times_s(
     incident: Incident,
     elapsed_s: float,
     items: list[Notification],
-    just_notified: Container[str] = (),
 ) -> dict[Recipient, float]:
     """`active_hours.due_s`, with the steps put off by the time without a failure since the first alert."""
-    due_s = active_hours.due_s(context, incident, elapsed_s, items, just_notified)
+    due_s = active_hours.due_s(context, incident, elapsed_s, items)
     problem = incident.problem
     first = first_alert(context, incident, items) if problem and problem.well_s else None
     if problem is None or first is None:
