@@ -18,8 +18,8 @@ from watchtower.cli.in_force import InForce
 from watchtower.cli.options import parse_time, peer_option, read_settings
 from watchtower.cli.output import Cell, Row, print_json, print_table
 from watchtower.cli.revisions_stored import note_only_file
-from watchtower.core.alerting.announce import first_reminders_s
 from watchtower.core.alerting.mentions import mentioned_rotations
+from watchtower.core.alerting.reminders import first_reminders_s
 from watchtower.core.alerting.route_trial import LEVELS, RoutedAlert, routed
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.formatting import duration_text, local_time, one_line
@@ -212,7 +212,7 @@ def _reminders_s(alert: RoutedAlert, recipient: Recipient) -> list[float]:
 
 
 def _reminders(alert: RoutedAlert, recipient: Recipient) -> str:
-    if recipient.repeat_s <= 0:
+    if alert.repeat_s.get(recipient.channel, recipient.repeat_s) <= 0:
         return "none"
     first = _reminders_s(alert, recipient)
     if first and recipient.channel in alert.repeat_s:

@@ -735,6 +735,11 @@ class NoticeKind(StrEnum):
         return self not in _NO_INCIDENT and self not in _ENDS
 
     @property
+    def is_news(self) -> bool:
+        """True for an alert that says how the incident has begun or changed."""
+        return self in _NEWS
+
+    @property
     def is_end(self) -> bool:
         """True if it follows alerts, and closes their page."""
         return self in _ENDS
@@ -750,6 +755,13 @@ class NoticeKind(StrEnum):
         return self in _NO_INCIDENT and self not in (NoticeKind.DIGEST, NoticeKind.CEILING)
 
 
+_NEWS: Final = (
+    NoticeKind.FIRING,
+    NoticeKind.WORSENED,
+    NoticeKind.CHANGED,
+    NoticeKind.FLAPPING,
+    NoticeKind.SETTLED,
+)
 _ENDS: Final = (NoticeKind.RESOLVED, NoticeKind.EASED)
 _NO_INCIDENT: Final = (
     NoticeKind.DIGEST,

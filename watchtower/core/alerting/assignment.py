@@ -17,6 +17,7 @@ from watchtower.core.alerting.context import (
     is_full,
     narrowed,
     notifications_of,
+    number_of,
     of_problem,
     per_pass,
     queued,
@@ -30,6 +31,7 @@ from watchtower.core.alerting.delivery import (
     next_attempt,
 )
 from watchtower.core.alerting.pagers import with_page
+from watchtower.core.alerting.still_failing import is_supported
 from watchtower.core.commands import Assign, Command, Draft
 from watchtower.core.formatting import duration
 from watchtower.core.ledger import outbox, pagers
@@ -244,10 +246,9 @@ def stranded_channel_alerts(context: Context) -> Iterator[Command]:
             continue
         for channel in routing.channels(context, incident):
             if channel not in broken and all(item.channel != channel for item in items):
-                number = announce.number_of(incident)
-                yield from announce.enqueued(
-                    context, incident, NoticeKind.FIRING, number, channel, items=items
-                )
+                kind = NoticeKind.FIRING
+                id_ = outbox.notification_id(state, incident.service, kind, number_of(incident), channel)
+                yield from announce.enqueued(context, incident, kind, id_, channel)
 
 
 def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]]:
@@ -279,7 +280,7 @@ def _due_for_fallback(context: Context) -> list[tuple[Notification, NextAttempt]
 
 def _still_fails(context: Context, item: Notification) -> bool:
     """True if new votes contradict the recovery that a peer has reported without a majority."""
-    return not item.is_retracted and announce.is_supported(context, context.state.incidents[item.incident])
+    return not item.is_retracted and is_supported(context, context.state.incidents[item.incident])
 
 
 def _may_fall_back(state: State, item: Notification) -> bool:

@@ -121,6 +121,14 @@ def of_problem(incident: Incident, items: Iterable[Notification]) -> list[Notifi
     return [item for item in items if item.notice.outage] if incident.outage_number else list(items)
 
 
+def number_of(incident: Incident) -> str:
+    """Part of an alert's id: `17`, or `17-1-2` during the second outage of incident 17."""
+    course = incident.course
+    if not course or not (course.ended or (course.outage and course.warning)):
+        return str(incident.number)
+    return f"{incident.number}-{course.ended_count}-{incident.outage_number}"
+
+
 @per_pass
 def open_incidents(context: Context) -> list[Incident]:
     """The open incidents of the subjects of this pass, oldest first."""

@@ -10,17 +10,19 @@ import math
 from collections.abc import Iterator
 
 from watchtower.core.alerting import (
-    announce,
     assignment,
+    escalation,
     groups,
     holds,
     incidents,
     muting,
     problems,
+    reminders,
     restored,
 )
 from watchtower.core.alerting.context import Context, notifications_by_subject, notifications_of
 from watchtower.core.alerting.delivery import FALLBACK_AFTER_S
+from watchtower.core.alerting.still_failing import UNKNOWN_WAIT_S
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.incidents import alternated_wall
 from watchtower.core.model import CLOCKS_DIFFER_S, DOWN_FOR_SOME, Incident, Level, Notification, Opinion
@@ -54,9 +56,7 @@ def _deadlines_s(context: Context, subject: str) -> Iterator[float]:
     """Yield the seconds to each deadline of the subject; negative if it has passed."""
     held, items = context.view.held_verdicts.get(subject), notifications_by_subject(context).get(subject, [])
     if held is not None:
-        lasting_s = (
-            announce.UNKNOWN_WAIT_S if held.level is Level.UNKNOWN else incidents.debounce_s(subject, held)
-        )
+        lasting_s = UNKNOWN_WAIT_S if held.level is Level.UNKNOWN else incidents.debounce_s(subject, held)
         yield held.since_boot + lasting_s - context.now.boot
     for item in items:
         if assignment.may_be_copied(context, item):
@@ -89,21 +89,15 @@ def _cause_due_in_s(context: Context, incident: Incident) -> float:
 
 
 def _follow_ups_s(context: Context, incident: Incident, items: list[Notification]) -> Iterator[float]:
-    first = announce.first_alert(context, incident, items)
+    first = escalation.first_alert(context, incident, items)
     if first is None:
         return
-    elapsed_s, now_wall = announce.elapsed_since_s(context, first), context.now.wall
+    elapsed_s, now_wall = escalation.elapsed_since_s(context, first), context.now.wall
     yield first.created_wall - CLOCKS_DIFFER_S - now_wall
-    due_s = announce.step_times_s(context, incident, elapsed_s, items)
-    for call in announce.follow_up_recipients(context, incident):
+    due_s = escalation.step_times_s(context, incident, elapsed_s, items)
+    for call in reminders.recipients(context, incident):
         yield due_s[call] - elapsed_s
-        if (due_wall := groups.reminder_wall(context, incident, call, items)) is not None:
-            yield due_wall - now_wall
-        elif call.repeat_s > 0:
-            yield (
-                announce.reminder_at(announce.reminders_due(elapsed_s, call.repeat_s) + 1, call.repeat_s)
-                - elapsed_s
-            )
+        yield reminders.next_in_s(context, incident, call, elapsed_s, items)
         if call.rotations:
             unsent = (item for item in items if outbox.is_unfinished(context.state, item))
-            yield from (item.created_wall + announce.ON_ITS_WAY_S - now_wall for item in unsent)
+            yield from (item.created_wall + escalation.ON_ITS_WAY_S - now_wall for item in unsent)

@@ -7,7 +7,6 @@ those of Alertmanager: the first message after `group_wait`, and changes at each
 from __future__ import annotations
 
 import hashlib
-import math
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Final
 
@@ -19,7 +18,7 @@ from watchtower.core import indexes
 from watchtower.core.alerting import muting, routing
 from watchtower.core.alerting.context import Context, notifications_by_subject, open_incidents, per_pass
 from watchtower.core.alerting.muting import Silences
-from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger import outbox
 from watchtower.core.ledger.groups import flushed_wall, row_of
 from watchtower.core.model import (
     Incident,
@@ -42,7 +41,6 @@ GATHER_MAX_S: Final = 10.0
 """A group that is due at once waits for a pause between new members, because a pass queues only some."""
 BEHIND_S: Final = 2.0
 """An alert that was posted this long before a message is missing from it only because of a storm."""
-_NEWS: Final = frozenset(kind for kind in NoticeKind if kind.is_alert and not kind.is_follow_up)
 
 
 def key_of(route: Route | None, subject: str, facts: Facts, settings: Settings) -> str:
@@ -160,7 +158,7 @@ def due_wall(context: Context, row: str) -> float:
 @per_pass
 def held_subjects(context: Context) -> frozenset[str]:
     """The subjects with an alert that waits for its group. Reminders and escalation steps do not count."""
-    return frozenset(item.service for items in held(context).values() for item in items if item.kind in _NEWS)
+    return frozenset(item.service for items in held(context).values() for item in items if item.kind.is_news)
 
 
 def overdue_causes(context: Context, waiting: Container[str]) -> frozenset[str]:
@@ -260,41 +258,3 @@ def is_within_wait(context: Context, item: Notification) -> bool:
     route = route_of(item.notice.group or "", context.settings)
     is_young = is_in_group_wait(route, item.created_wall, context.now.wall)
     return is_young and bool(item.is_held) and outbox.is_waiting_unsent(item)
-
-
-def reminded_every_s(call: routing.Recipient, route: Route | None, settings: Settings) -> float:
-    """`repeat`, rounded up to a multiple of `group_interval` unless the channel is a dead man's switch."""
-    if route is None or not route.group_interval_s or settings.traits(call.channel).must_be_fed:
-        return call.repeat_s
-    return math.ceil(call.repeat_s / route.group_interval_s) * route.group_interval_s
-
-
-def reminder_wall(
-    context: Context, incident: Incident, call: routing.Recipient, items: list[Notification]
-) -> float | None:
-    """When a group or a dead man's switch is next reminded; None for other recipients.
-
-    That is `repeat` after its last message.
-    """
-    state, now_wall = context.state, context.now.wall
-    channel, key = context.settings.channels.get(call.channel), of(context, incident, call.channel)
-    if channel is None or not (key or channel.traits.must_be_fed):
-        return None
-    sent = [item for item in items if outbox.is_standing_alert(state, item)]
-    mine = [item for item in sent if item.channel == channel.name]
-    if not sent or any(outbox.is_unfinished(state, item) for item in mine):
-        return math.inf
-    latest = max(mine or sent, key=lambda item: item.order)
-    own_wall, route = zero_if_future(latest.created_wall, now_wall), route_of(key, context.settings)
-    repeat_s = reminded_every_s(call, route, context.settings) or math.inf
-    if route is None or channel.traits.must_be_fed:
-        return own_wall + repeat_s
-    # A message to a pager is about one page, and does not cover the group's other pages.
-    group_wall = 0.0 if channel.traits.has_pages else flushed_wall(state, key, channel.name, now_wall)
-    sent_wall = max(own_wall, group_wall)
-    if channel.traits.lists_whole_group and sent_wall > own_wall and incidents.was_muted(incident, sent_wall):
-        # The receiver last saw the group without this incident. The pass that unmutes the incident does not
-        # see that step in its timeline yet.
-        unmuted_wall = now_wall if incident.muted else zero_if_future(incident.timeline[-1].at_wall, now_wall)
-        return next_tick_wall(sent_wall, unmuted_wall, route.group_interval_s)
-    return sent_wall + repeat_s

@@ -8,8 +8,9 @@ warning has ended for people, and announce.py whether the incident is muted.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
+from itertools import islice
 from typing import Final
 
 from msgspec import UNSET
@@ -22,10 +23,13 @@ from watchtower.core.alerting.context import (
     notice,
     notice_of,
     notifications_of,
+    number_of,
     of_problem,
     open_incidents,
     with_problem,
 )
+from watchtower.core.alerting.next_message import next_messages
+from watchtower.core.alerting.wanted import channels_to_update
 from watchtower.core.commands import Close, Command, Draft, Open, OutageEnd, Shift
 from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.incidents import Move
@@ -245,9 +249,9 @@ def _warning_drafts(context: Context, incident: Incident, of_outage: list[Notifi
         *(name for name in notified if configured[name].traits.lists_whole_group),
     )
     channels = tuple(name for name in dict.fromkeys(wanted) if name not in informed)
-    number = announce.number_of(incident)
+    number = number_of(incident)
     return _drafts(
-        context, incident, NoticeKind.FIRING, number, notice_of(context, incident), channels=channels
+        context, incident, dict.fromkeys(channels, NoticeKind.FIRING), number, notice_of(context, incident)
     )
 
 
@@ -279,9 +283,13 @@ def _drafts_behind_outage(context: Context, incident: Incident, course: Course) 
         if any(outbox.is_standing_alert(context.state, item) for item in items)
         else NoticeKind.FIRING
     )
-    number = f"{announce.number_of(incident)}.{context.now.wall}"
+    number = f"{number_of(incident)}.{context.now.wall}"
     return _drafts(
-        context, warned, kind, number, notice_of(context, warned), channels=routing.channels(context, warned)
+        context,
+        warned,
+        dict.fromkeys(routing.channels(context, warned), kind),
+        number,
+        notice_of(context, warned),
     )
 
 
@@ -410,12 +418,11 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
     elif flapping.starts_flapping(context, subject):
         # Muting an alert that feeds a dead man's switch would make the switch fire.
         incident = replace(incident, is_flapping=not routing.feeds_channel(context, incident))
-    kind = announce.first_kind(incident)
     why = announce.mute_reason(context, incident)
     drafts: tuple[Draft, ...] = ()
     if why is None:
-        channels = announce.channels_to_update(context, incident, [])
-        drafts = _drafts(context, incident, kind, str(incident.number), content, channels=channels)
+        messages = {one.channel: one.kind for one in next_messages(context, incident, [])}
+        drafts = _drafts(context, incident, messages, str(incident.number), content)
     return Open(
         epoch=state.lease.epoch,
         gen=state.config.gen,
@@ -478,22 +485,17 @@ def _shift_drafts(
         return ()
     # The time makes the id unique: an incident may worsen, ease and worsen again.
     number = f"{incident.number}.{incident.timeline[-1].at_wall}"
-    channels = announce.channels_to_update(context, incident, mine)
-    return _drafts(context, incident, kind, number, content, channels=channels)
+    channels = channels_to_update(context, incident, mine)
+    return _drafts(context, incident, dict.fromkeys(channels, kind), number, content)
 
 
 def _drafts(
-    context: Context,
-    incident: Incident,
-    kind: NoticeKind,
-    number: str,
-    content: Notice,
-    *,
-    channels: tuple[str, ...],
+    context: Context, incident: Incident, kinds: Mapping[str, NoticeKind], number: str, content: Notice
 ) -> tuple[Draft, ...]:
     """One draft per channel. The command carries evidence and meaning only once, so that many fit."""
     state = context.state
     content = replace(content, evidence=(), stored_meaning=UNSET)
+    most = CLUSTER_DRAFTS_MAX if incident.service == CLUSTER_SUBJECT else None
     return tuple(
         Draft(
             id=outbox.notification_id(state, incident.service, kind, number, channel),
@@ -504,7 +506,7 @@ def _drafts(
                 context, incident, channel, kind, groups.with_group(context, incident, channel, content)
             ),
         )
-        for channel in channels[: CLUSTER_DRAFTS_MAX if incident.service == CLUSTER_SUBJECT else None]
+        for channel, kind in islice(kinds.items(), most)
     )
 
 
@@ -557,8 +559,8 @@ def _held_alerts(context: Context, incident: Incident) -> tuple[Draft, ...]:
         if not groups.is_in_group_wait(route, incident.opened_wall, context.now.wall)
     )
     content = notice_of(context, incident)
-    number = announce.number_of(incident)
-    drafts = _drafts(context, incident, NoticeKind.FIRING, number, content, channels=due)
+    number = number_of(incident)
+    drafts = _drafts(context, incident, dict.fromkeys(due, NoticeKind.FIRING), number, content)
     # The command that carries them has the meaning of the end.
     return tuple(
         replace(draft, notice=replace(draft.notice, stored_meaning=content.stored_meaning))

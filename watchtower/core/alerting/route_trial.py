@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.alerting import groups, mentions, muting, routing
+from watchtower.core.alerting import groups, mentions, muting, reminders, routing
 from watchtower.core.alerting.context import severity
 from watchtower.core.alerting.routing import Audience
 from watchtower.core.formatting import shown_key, suggestion, to_datetime
@@ -102,6 +102,12 @@ def routed(
         if (route := audience.route_to(call.channel, settings))
         and groups.key_of(route, labels.get("service") or ALERT_PREFIX, labels, settings)
     }
+    reminded = {
+        call.channel: reminders.times_of(
+            call, Severity(labels["severity"]), grouping.get(call.channel), settings
+        )
+        for call in audience.calls
+    }
     mentioned: dict[str, list[str]] = {}
     for call in audience.calls:
         named = mentions.of_facts(labels, [call.channel], settings, at_wall, swaps)
@@ -124,11 +130,7 @@ def routed(
             name: RoutedGroup(route.group_by or (), route.group_wait_s, route.group_interval_s)
             for name, route in grouping.items()
         },
-        repeat_s={
-            call.channel: groups.reminded_every_s(call, grouping.get(call.channel), settings)
-            for call in audience.calls
-            if call.channel in grouping or settings.traits(call.channel).must_be_fed
-        },
+        repeat_s={name: one.every_s for name, one in reminded.items() if not one.first_gaps_s},
         muted=RoutedMute(muted.why, muted.text, to_datetime(muted.until_wall)) if muted else None,
     )
 

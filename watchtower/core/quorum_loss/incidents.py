@@ -14,7 +14,7 @@ from functools import cached_property
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import active_hours, announce, groups, muting
+from watchtower.core.alerting import active_hours, announce, escalation, groups, muting
 from watchtower.core.alerting.context import Context, per_pass
 from watchtower.core.alerting.incidents import transitions
 from watchtower.core.commands import Close, Command, Open, Shift
@@ -205,14 +205,14 @@ class LocalIncidents:
             incident.number: self._due_boot.get(incident.number, context.now.boot) for incident in unmuted
         }
         for incident in sorted(unmuted, key=lambda incident: incident.severity.rank):
-            first = announce.first_alert(context, incident, items.get(incident.number, []))
+            first = escalation.first_alert(context, incident, items.get(incident.number, []))
             elapsed_s = max(
                 context.now.boot - self._due_boot[incident.number],
                 context.now.wall - alerted_wall.get(incident.service, context.now.wall),
-                announce.elapsed_since_s(context, first) if first else 0.0,
+                escalation.elapsed_since_s(context, first) if first else 0.0,
             )
             due_s = active_hours.due_s(context, incident, elapsed_s, items.get(incident.number, []))
-            for call, step in announce.due_steps(incident, due_s, elapsed_s):
+            for call, step in escalation.due_steps(incident, due_s, elapsed_s):
                 yield DueStep(incident, call.channel, step)
 
     def _local_context(self, context: Context) -> Context:

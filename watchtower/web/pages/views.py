@@ -18,8 +18,8 @@ import jinja2
 from aiohttp import web
 from markupsafe import Markup
 
-from watchtower.core.alerting import announce
 from watchtower.core.alerting.context import Context
+from watchtower.core.alerting.escalation import next_step
 from watchtower.core.dependencies import risk
 from watchtower.core.formatting import (
     delivery_text,
@@ -162,9 +162,7 @@ class Pages:
             draft=draft,
             note_chars_max=NOTE_CHARS_MAX,
             configured=snap.settings.services.get(detail.service),
-            escalation=announce.next_step(context, snap.state.incidents[detail.number])
-            if detail.open
-            else None,
+            escalation=next_step(context, snap.state.incidents[detail.number]) if detail.open else None,
             path=f"{self._templates.base}/incidents/{detail.number}",
         )
 

@@ -9,7 +9,7 @@ import pytest
 from support.core.alerter import Alerter
 from support.core.builders import WALL
 
-from watchtower.core.alerting import announce
+from watchtower.core.alerting import escalation
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import AddSwap
 from watchtower.core.model import Instant, Opinion, Vote
@@ -100,7 +100,7 @@ def test_a_handover_repeats_and_postpones_nothing(tmp_path: Path) -> None:
 
 def test_the_next_step_is_shown_at_its_time(tmp_path: Path) -> None:
     it = failing(tmp_path, OFFICE).until(35)
-    at_wall, (call,) = announce.next_step(context_at(it, 35), it.incident("web"))
+    at_wall, (call,) = escalation.next_step(context_at(it, 35), it.incident("web"))
     assert (at_wall - WALL, call.channel) == (50, "boss")
 
 

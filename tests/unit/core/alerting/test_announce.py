@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 from support.core.builders import Book, instant, notice, service, settings, view
 
-from watchtower.core.alerting import announce
+from watchtower.core.alerting import announce, escalation
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import Enqueue
 from watchtower.core.model import Level, Muted, MuteReason, NoticeKind, Notification, Stage, State, Verdict
@@ -60,7 +60,7 @@ def test_a_step_that_was_withdrawn_gets_a_new_id(stage: Stage) -> None:
 
     def again(*items: Notification) -> str:
         scene = Context(with_items(Book().state, *items), CONFIG, view(), instant(100.0))
-        return announce._repeat_suffix(scene, list(items), NoticeKind.ESCALATION, "chat", 0)
+        return escalation.repeat_suffix(scene, list(items), NoticeKind.ESCALATION, "chat", 0)
 
     assert len({again(), again(first), again(first, second)}) == 3
     assert again(second) == again(first, second)

@@ -12,9 +12,11 @@ from msgspec.structs import replace
 from support.core.builders import WALL, Book, instant, peer_services, service, settings, view
 
 from watchtower.core import commands as c
-from watchtower.core.alerting import announce, assignment
-from watchtower.core.alerting.announce import reminder_at, reminders_due
+from watchtower.core.alerting import assignment
 from watchtower.core.alerting.context import Context
+from watchtower.core.alerting.reminders import usual_times
+from watchtower.core.alerting.routing import Recipient
+from watchtower.core.alerting.wanted import channels_to_update
 from watchtower.core.model import Acknowledgement, Level, Notice, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.records.oncall import Rotation
 from watchtower.core.schema.hours import Hours
@@ -103,6 +105,10 @@ class Story:
         return [item.stage for item in self.items if item.kind in kinds]
 
 
+def times(repeat_s):
+    return usual_times(Recipient(channel="chat", after_s=0.0, repeat_s=repeat_s))
+
+
 @pytest.mark.parametrize(
     ("repeat_s", "expected_m"),
     [
@@ -116,24 +122,24 @@ class Story:
 )
 def test_when_reminders_are_due(repeat_s: float, expected_m: list[int]) -> None:
     """They are due after 30 minutes, 2 hours, then every `repeat`. A shorter one applies from the start."""
-    assert [reminder_at(number, repeat_s) / MINUTE_S for number in range(1, 5)] == expected_m
+    assert [times(repeat_s).at_s(number) / MINUTE_S for number in range(1, 5)] == expected_m
     for number, due_m in enumerate(expected_m, 1):
-        assert reminders_due(due_m * MINUTE_S - 0.1, repeat_s) == number - 1
-        assert reminders_due(due_m * MINUTE_S, repeat_s) == number
+        assert times(repeat_s).count_due(due_m * MINUTE_S - 0.1) == number - 1
+        assert times(repeat_s).count_due(due_m * MINUTE_S) == number
 
 
 @given(elapsed_s=st.floats(0, 90 * 86_400, allow_nan=False), repeat_s=st.integers(60, 7 * 86_400).map(float))
 def test_reminders_are_neither_skipped_nor_early(elapsed_s: float, repeat_s: float) -> None:
     """At any moment the latest that is due has come and the next has not; pauses are within their bounds."""
-    due = reminders_due(elapsed_s, repeat_s)
-    assert due == 0 or reminder_at(due, repeat_s) <= elapsed_s + 1e-6
-    assert elapsed_s < reminder_at(due + 1, repeat_s) + 1e-6
-    pause_s = reminder_at(due + 1, repeat_s) - (reminder_at(due, repeat_s) if due else 0.0)
+    due = times(repeat_s).count_due(elapsed_s)
+    assert due == 0 or times(repeat_s).at_s(due) <= elapsed_s + 1e-6
+    assert elapsed_s < times(repeat_s).at_s(due + 1) + 1e-6
+    pause_s = times(repeat_s).at_s(due + 1) - (times(repeat_s).at_s(due) if due else 0.0)
     assert min(1_800.0, repeat_s) - 1e-6 <= pause_s <= repeat_s + 1e-6
 
 
 def test_no_reminder_is_due_if_repeat_is_never() -> None:
-    assert reminders_due(1e9, 0.0) == 0
+    assert times(0.0).count_due(1e9) == 0
     story = Story(config(repeat_s=0.0))
     assert story.at(OPENED_S + 30 * 86_400) == []
 
@@ -144,7 +150,7 @@ def test_only_the_latest_reminder_is_sent() -> None:
     assert story.at(OPENED_S + 1_799) == []
     assert story.at(OPENED_S + 86_400) == [("chat", "reminder", 7)]
     assert story.at(OPENED_S + 86_401) == []
-    assert story.at(OPENED_S + reminder_at(8, 14_400.0)) == [("chat", "reminder", 8)]
+    assert story.at(OPENED_S + times(14_400.0).at_s(8)) == [("chat", "reminder", 8)]
 
 
 def test_an_alerter_whose_clock_is_behind_repeats_none() -> None:
@@ -292,7 +298,7 @@ def test_a_notified_channel_gets_the_worsening_unless_off_duty() -> None:
         now = instant(OPENED_S + 10)
         seen = view("a", OPENED_S + 10)
         scene = Context(story.book.state, story.settings, seen, now)
-        assert list(announce.channels_to_update(scene, incident, story.items)) == expected
+        assert list(channels_to_update(scene, incident, story.items)) == expected
 
 
 def test_after_a_fallback_the_next_notification_goes_to_the_original_channel() -> None:
@@ -302,7 +308,7 @@ def test_after_a_fallback_the_next_notification_goes_to_the_original_channel() -
     story.book.must("a", c.Enqueue(epoch=1, incident=story.number, draft=draft, at_wall=WALL))
     scene = Context(story.book.state, story.settings, view("a", 200.0), instant(200.0))
     incident = story.book.state.incidents[story.number]
-    assert announce.channels_to_update(scene, incident, story.items) == ("chat",)
+    assert channels_to_update(scene, incident, story.items) == ("chat",)
 
 
 def _instead_of(channel: str) -> Notice:
@@ -450,7 +456,7 @@ def test_updates_go_to_who_is_on_call(named: tuple[str, ...], expected: set[str]
     assert story.at(701) == [("ann", "escalation", 1)]
     state = story.book.state
     context = Context(state, story.settings, view("a", HANDOVER_S), instant(HANDOVER_S))
-    found = announce.channels_to_update(context, state.incidents[story.number], story.items)
+    found = channels_to_update(context, state.incidents[story.number], story.items)
     assert set(found) == {"chat", *expected}
 
 

@@ -11,7 +11,7 @@ from support.core.builders import WALL
 
 from watchtower.cli.lint import warnings
 from watchtower.cli.main import main
-from watchtower.core.alerting import announce, delivery
+from watchtower.core.alerting import delivery, escalation
 from watchtower.core.alerting.context import Context
 from watchtower.core.commands import AddSwap, SetSilence, StartDrill
 from watchtower.core.ledger import outbox
@@ -266,7 +266,7 @@ def test_the_next_step_is_known_during_the_wait(tmp_path: Path) -> None:
     it = Alerter(tmp_path, FILE % "notify: ladder")
     it.post("A")
     context = Context(it.until(5).book.state, it.settings, it.view, Instant(wall=WALL + 5, boot=5))
-    at_wall, (call,) = announce.next_step(context, it.incident("A"))
+    at_wall, (call,) = escalation.next_step(context, it.incident("A"))
     assert (at_wall - WALL, call.channel) == (pytest.approx(50, abs=1), "hook")
 
 

@@ -12,6 +12,7 @@ from support.core.builders import WALL, Book, instant, notice, service, settings
 from watchtower.core import commands as c
 from watchtower.core.alerting import announce, assignment, delivery, digests, queue
 from watchtower.core.alerting.context import Context
+from watchtower.core.ledger import outbox
 from watchtower.core.model import Acknowledgement, Level, NoticeKind, Notification, Outcome, Stage
 from watchtower.core.versions import PAGE_OPENERS_SINCE, RETRACTIONS_SINCE, STORMS_SINCE
 from watchtower.notify.messages.render import render
@@ -148,7 +149,8 @@ def test_a_follow_up_that_outlives_a_retraction_keeps_its_key() -> None:
 def follow_up(book: Book, kind: NoticeKind, number: str) -> Notification:
     """Let the alerter queue one for the first incident."""
     context, incident = Context(book.state, PAGER, view(), instant(100.0)), book.state.incidents[1]
-    (command,) = announce.enqueued(context, incident, kind, number, "chat", items=book.items(1))
+    id_ = outbox.notification_id(book.state, incident.service, kind, number, "chat")
+    (command,) = announce.enqueued(context, incident, kind, id_, "chat")
     book.must("a", command)
     return book.state.notifications[command.draft.id]
 
