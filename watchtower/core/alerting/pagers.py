@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from watchtower.core import indexes
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, notifications_of, of_problem, per_pass
+from watchtower.core.alerting.shown import by_channel
 from watchtower.core.ledger import outbox, pagers, timeline
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, Stage, State
 
@@ -79,24 +80,18 @@ def may_be_acknowledged(context: Context, item: Notification) -> bool:
 
 def left_stale(context: Context, incident: Incident, items: list[Notification]) -> list[Notification]:
     """The latest alert of each channel on which the incident has only stale pages."""
-    state = context.state
-    alerts = [one for one in items if pagers.opening_key(state, [one]) is not None]
-    stale = {
-        outbox.recovery_place_of(state, one)
-        for one in alerts
-        if is_stale(context, incident, one.channel, one.notice)
-    }
-    paging = {
-        one.channel
-        for one in alerts
-        if outbox.recovery_place_of(state, one) not in stale and outbox.is_standing_alert(state, one)
-    }
-    latest = {one.channel: one for one in sorted(alerts, key=lambda one: one.order)}
-    return [
-        one
-        for channel, one in latest.items()
-        if channel not in paging and context.settings.acknowledges(channel)
-    ]
+    state, found = context.state, []
+    for channel, shown in by_channel(state, items).items():
+        alerts = shown.paged if context.settings.acknowledges(channel) else []
+        stale = {
+            outbox.recovery_place_of(state, one)
+            for one in alerts
+            if is_stale(context, incident, channel, one.notice)
+        }
+        usable = (one for one in alerts if outbox.recovery_place_of(state, one) not in stale)
+        if alerts and not any(outbox.is_standing_alert(state, one) for one in usable):
+            found.append(alerts[-1])
+    return found
 
 
 @per_pass
@@ -171,6 +166,7 @@ def _page_beside_others(
 
 def _opening_alerts(state: State, items: list[Notification]) -> list[_Alert]:
     """The notifications that have opened a page, or will."""
+    paged = (item for shown in by_channel(state, items).values() for item in shown.paged)
     return [
         _Alert(
             item.channel,
@@ -179,8 +175,7 @@ def _opening_alerts(state: State, items: list[Notification]) -> list[_Alert]:
             item.notice,
             outbox.is_withdrawn(state, item),
         )
-        for item in items
-        if pagers.opening_key(state, [item]) is not None
+        for item in sorted(paged, key=lambda item: item.order)
     ]
 
 

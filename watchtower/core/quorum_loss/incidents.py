@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting import active_hours, announce, escalation, groups, muting
 from watchtower.core.alerting.context import Context, per_pass
 from watchtower.core.alerting.incidents import transitions
+from watchtower.core.alerting.shown import by_problem
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import decisions, incidents, outbox
 from watchtower.core.ledger.incidents import Move
@@ -327,22 +328,23 @@ class LedgerAlerts:
         """By service and channel, up to when an open alert replaces unconfirmed ones."""
         self._steps: dict[tuple[int, str], int] = {}
         self._ends: dict[tuple[str, str], list[Notification]] = {}
-        for item in state.notifications.values():
-            if item.kind.is_end and not outbox.is_withdrawn(state, item):
-                self._ends.setdefault((item.service, item.channel), []).append(item)
-            # An earlier incident of the cluster is not about this loss of the majority.
-            elif item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced:
-                self._note_alert(item)
+        # An earlier incident of the cluster is not about this loss of the majority.
+        items = (
+            item
+            for item in state.notifications.values()
+            if item.kind.is_end
+            or (item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced)
+        )
+        for (about, channel), shown in by_problem(state, items).items():
+            self._ends.setdefault((shown.messages[0].service, channel), []).extend(shown.ends)
+            if alerts := shown.maybe_delivered:
+                self._left[about, channel] = alerts
+            for item in shown.delivered if outbox.is_problem_open(state, shown.messages[0]) else ():
+                self._note_open_alert(item)
         self.incidents = {number for number, _ in self._steps}
         """The numbers of the incidents that were announced as down on any channel."""
 
-    def _note_alert(self, item: Notification) -> None:
-        state = self._state
-        if not outbox.may_be_delivered(state, item):
-            return
-        self._left.setdefault((item.about, item.channel), []).append(item)
-        if not (outbox.is_problem_open(state, item) and outbox.is_delivered(state, item)):
-            return
+    def _note_open_alert(self, item: Notification) -> None:
         # A warning from before an unconfirmed alert says nothing about that outage.
         until_wall = math.inf if is_outage(item.service, item.notice.level) else item.created_wall
         lane = item.service, item.channel
