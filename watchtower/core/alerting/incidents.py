@@ -29,7 +29,6 @@ from watchtower.core.alerting.context import (
     with_problem,
 )
 from watchtower.core.alerting.next_message import next_messages
-from watchtower.core.alerting.wanted import channels_to_update
 from watchtower.core.commands import Close, Command, Draft, Open, OutageEnd, Shift
 from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.incidents import Move
@@ -37,7 +36,6 @@ from watchtower.core.meanings import CLOSE_REASONS, CloseCause, Meaning, PeerTro
 from watchtower.core.model import (
     DRILL_PREFIX,
     Course,
-    Flapping,
     Incident,
     Instant,
     Level,
@@ -64,6 +62,7 @@ UPLINK_BACK_S: Final = 15.0
 """Peers that share an uplink report its loss, and its return, within these times of each other."""
 CLUSTER_DRAFTS_MAX: Final = 10
 """Each draft repeats the reason, which for the cluster may be a long list. announce.py notifies the rest."""
+_LEFT_TO_LATER_PASS: Final = (NoticeKind.FIRING, NoticeKind.CHANGED)
 
 
 class Ending(StrEnum):
@@ -238,38 +237,33 @@ def _warning_drafts(context: Context, incident: Incident, of_outage: list[Notifi
 
     A receiver of Alertmanager's JSON gets it too, or it would take the end of the outage for all is well.
     """
-    state, configured = context.state, context.settings.alert_channels
     if announce.mute_reason(context, incident) is not None:
         return ()
-    standing = (item for item in notifications_of(context, incident) if outbox.is_standing_alert(state, item))
-    informed = {name for item in standing for name in routing.in_charge(context, incident, item)}
-    notified = (name for name in outbox.notified_channels(state, of_outage) if name in configured)
-    wanted = (
+    configured = context.settings.alert_channels
+    notified = (name for name in outbox.notified_channels(context.state, of_outage) if name in configured)
+    owed = (
         *routing.channels(context, incident),
         *(name for name in notified if configured[name].traits.lists_whole_group),
     )
-    channels = tuple(name for name in dict.fromkeys(wanted) if name not in informed)
-    number = number_of(incident)
-    return _drafts(
-        context, incident, dict.fromkeys(channels, NoticeKind.FIRING), number, notice_of(context, incident)
-    )
+    messages = next_messages(context, incident, notifications_of(context, incident), owed=owed)
+    first = {
+        one.channel: one.kind for one in messages if one.channel in owed and one.kind is NoticeKind.FIRING
+    }
+    return _drafts(context, incident, first, number_of(incident), notice_of(context, incident))
 
 
 def _shift_course(context: Context, incident: Incident, status: problems.Status, course: Course) -> Shift:
-    """Move the incident to that status and course, with the alerts of a worsening or of flapping."""
-    state = context.state
+    """Move the incident to that status and course, with the alerts that this calls for."""
     moved = replace(incident, level=status.level, severity=status.severity, course=course)
     content, problem = notice_of(context, moved), moved.problem
     is_flapping = problem is not None and problem.is_flapping
     shift = replace(_shift_to(context, incident, content), is_flapping=is_flapping, course=course)
     # The timeline stays without the new line, which is how the reasons to mute recognize a worsening.
-    shifted = replace(incidents.shifted(incident, shift, state.gate), timeline=incident.timeline)
-    if kind := _kind_of_news(incident.problem, problem) if incident.problem and problem else None:
-        return replace(shift, drafts=_shift_drafts(context, shifted, kind, content))
+    shifted = replace(incidents.shifted(incident, shift, context.state.gate), timeline=incident.timeline)
     before = incident.course.warning if incident.course else None
     if course.outage and course.warning and (before is None or before.additions < course.warning.additions):
         return replace(shift, drafts=_drafts_behind_outage(context, shifted, course))
-    return shift
+    return replace(shift, drafts=_shift_drafts(context, incident, shifted, content))
 
 
 def _drafts_behind_outage(context: Context, incident: Incident, course: Course) -> tuple[Draft, ...]:
@@ -277,41 +271,20 @@ def _drafts_behind_outage(context: Context, incident: Incident, course: Course) 
     warned = replace(incident, course=replace(course, outage=None))
     if announce.mute_reason(context, warned) is not None:
         return ()
-    items = (item for item in notifications_of(context, incident) if not item.notice.outage)
-    kind = (
-        NoticeKind.CHANGED
-        if any(outbox.is_standing_alert(context.state, item) for item in items)
-        else NoticeKind.FIRING
-    )
+    items = [item for item in notifications_of(context, incident) if not item.notice.outage]
+    messages = next_messages(context, warned, items, owed=routing.channels(context, warned))
     number = f"{number_of(incident)}.{context.now.wall}"
     return _drafts(
-        context,
-        warned,
-        dict.fromkeys(routing.channels(context, warned), kind),
-        number,
-        notice_of(context, warned),
+        context, warned, {one.channel: one.kind for one in messages}, number, notice_of(context, warned)
     )
-
-
-def _kind_of_news(old: Problem, new: Problem) -> NoticeKind | None:
-    """The alert that a change of the incident's problem brings along. announce.py sends any other."""
-    if old.number != new.number:
-        return NoticeKind.WORSENED if new.number else None
-    if old.level is not new.level:
-        return NoticeKind.WORSENED
-    if new.has_settled and not old.has_settled:
-        return NoticeKind.SETTLED
-    is_first_relapse = (old.flapping, new.flapping) == (Flapping.BEGUN, Flapping.RELAPSED)
-    return NoticeKind.FLAPPING if is_first_relapse else None
 
 
 def _of_move(context: Context, incident: Incident, held: HeldVerdict, move: Move) -> Command | None:
     if move is Move.RESOLVED:
         close = _close(context, incident, held.verdict)
         return replace(close, unsent=_held_alerts(context, incident) or UNSET)
-    if move is Move.WORSENED:
-        return _shift(context, incident, held, NoticeKind.WORSENED)
-    return None if _lacks_votes(context, incident, held) else _shift(context, incident, held)
+    is_unproven = move is Move.EASED and _lacks_votes(context, incident, held)
+    return None if is_unproven else _shift(context, incident, held)
 
 
 def _is_after_effect(context: Context, subject: str, held: HeldVerdict) -> bool:
@@ -359,8 +332,7 @@ def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Com
         return None if held.level is incident.level else _shift(context, incident, held)
     if held.level is Level.UP:
         return _close(context, incident, _after_flapping(held.verdict))
-    kind = NoticeKind.SETTLED if flapping.is_flapping_announced(context, incident) else None
-    return _shift(context, replace(incident, is_flapping=False), held, kind)
+    return _shift(context, incident, held, has_settled=True)
 
 
 def _after_flapping(verdict: Verdict) -> Verdict:
@@ -444,12 +416,13 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
     )
 
 
-def _shift(context: Context, incident: Incident, held: HeldVerdict, kind: NoticeKind | None = None) -> Shift:
-    """Move the incident to the status of `held`, with notifications of `kind` if one is given."""
+def _shift(context: Context, incident: Incident, held: HeldVerdict, *, has_settled: bool = False) -> Shift:
+    """Move an incident without a course to the status of `held`."""
     content = notice(context, incident.service, held.level, held.verdict, incident.since_wall)
-    shifted = replace(incident, level=held.level, severity=content.severity)
-    drafts = _shift_drafts(context, shifted, kind, content) if kind else ()
-    return replace(_shift_to(context, incident, content), drafts=drafts)
+    is_flapping = incident.is_flapping and not has_settled
+    shifted = replace(incident, level=held.level, severity=content.severity, is_flapping=is_flapping)
+    drafts = _shift_drafts(context, incident, shifted, content)
+    return replace(_shift_to(context, incident, content), is_flapping=is_flapping, drafts=drafts)
 
 
 def _shift_to(context: Context, incident: Incident, content: Notice) -> Shift:
@@ -471,22 +444,20 @@ def _shift_to(context: Context, incident: Incident, content: Notice) -> Shift:
     )
 
 
-def _shift_drafts(
-    context: Context, incident: Incident, kind: NoticeKind, content: Notice
-) -> tuple[Draft, ...]:
-    """The notifications of a change of status.
+def _shift_drafts(context: Context, before: Incident, after: Incident, content: Notice) -> tuple[Draft, ...]:
+    """The messages that a change of the incident calls for. announce.py sends those that were due anyway.
 
-    There are none if the incident is muted or was never announced; announce.py then treats it as new.
+    It also sends first alerts, which may have to wait for a cause, and `changed`: a finding counts only once
+    the ledger shows that it does not alternate.
     """
-    mine = notifications_of(context, incident)
-    about = mine if kind is NoticeKind.WORSENED else of_problem(incident, mine)
-    is_announced = any(outbox.is_standing_alert(context.state, item) for item in about)
-    if not is_announced or announce.mute_reason(context, incident) is not None:
+    items = notifications_of(context, after)
+    if not items or after.awaits_end or announce.mute_reason(context, after) is not None:
         return ()
+    due_anyway = next_messages(context, before, items)
+    messages = (one for one in next_messages(context, after, items) if one not in due_anyway)
+    kinds = {one.channel: one.kind for one in messages if one.kind not in _LEFT_TO_LATER_PASS}
     # The time makes the id unique: an incident may worsen, ease and worsen again.
-    number = f"{incident.number}.{incident.timeline[-1].at_wall}"
-    channels = channels_to_update(context, incident, mine)
-    return _drafts(context, incident, dict.fromkeys(channels, kind), number, content)
+    return _drafts(context, after, kinds, f"{after.number}.{after.timeline[-1].at_wall}", content)
 
 
 def _drafts(

@@ -168,7 +168,7 @@ def next_message(shown: Shown, wanted: Wanted) -> Message | None:
             if applies(shown, wanted):
                 missed = None if kind else wanted.missed_alert
                 return Message(channel, reason, missed.kind if missed else kind or NoticeKind.FIRING)
-    elif wanted.gets_news and alert and not alert.notice.instead_of:
+    elif wanted.gets_news and alert:
         for is_news, reason, kind in IF_IT_SHOWS_AN_ALERT:
             if is_news(alert, wanted):
                 return Message(channel, reason, kind)

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.core.alerter import without_courses
 from support.core.builders import WALL, Book, peer_services, service, settings
 
 from watchtower.core import commands as c
@@ -82,13 +81,12 @@ def test_what_was_never_tried_has_no_fallback() -> None:
     assert kinds(book, WITH_FALLBACK, boot=900.0) == []
 
 
-@without_courses()
 def test_what_waits_behind_a_refusal_falls_back_too() -> None:
     """A worsening that waits behind a refused announcement follows it to the fallback, in order."""
     book = Book()
     for peer in ("a", "b"):
         book.report(peer, {"web": Vote(opinion=Opinion.DEGRADED, since_wall=WALL)})
-    book.must("a", book.opening(level=Level.DEGRADED))
+    do_all(book, WITH_FALLBACK, 40.0)
     book.claim(book.items(1)[0])
     book.settle(book.items(1)[0], Outcome.REJECTED)
     book.fails()
@@ -134,17 +132,18 @@ def test_a_fallback_copy_withdrawn_by_a_silence_is_sent_when_that_ends() -> None
         assert len([one for one in book.items(1) if one.channel == "mail"]) == turn + 1
 
 
-@without_courses()
 def test_every_worsening_falls_back() -> None:
     """An incident that worsens twice on a dead channel is notified twice on the fallback."""
     book = Book()
-    book.fails()
-    (first,) = book.opened()
+    book.fails(peers=("a",), since_wall=WALL - 600)
+    do_all(book, WITH_FALLBACK)
+    (first,) = book.items(1)
     book.claim(first)
     book.settle(first, Outcome.DEAD)
     do_all(book, WITH_FALLBACK)
-    for turn in (1, 2):
-        book.must("a", book.shifting(Level.PARTIAL, at_wall=WALL + turn))
+    for turn, opinion in enumerate((Opinion.DEGRADED, Opinion.DOWN), 1):
+        for peer in ("a", "b"):
+            book.report(peer, {"web": Vote(opinion=opinion, since_wall=WALL)})
         do_all(book, WITH_FALLBACK, BOOT + turn)
         item = book.items(1)[-1]
         assert item.kind is NoticeKind.WORSENED
