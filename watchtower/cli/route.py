@@ -206,9 +206,12 @@ def _route_rows(alert: RoutedAlert, timezone: str) -> Iterable[Row]:
 def _reminders_s(alert: RoutedAlert, recipient: Recipient) -> list[float]:
     """When the channel gets its first reminders; shown with its last step."""
     is_last = recipient == [one for one in alert.audience.calls if one.channel == recipient.channel][-1]
-    if is_last and (every_s := alert.repeat_s.get(recipient.channel)):
-        return [recipient.after_s + number * every_s for number in range(1, REMINDERS_SHOWN + 1)]
-    return first_reminders_s(recipient, REMINDERS_SHOWN) if is_last else []
+    every_s = alert.repeat_s.get(recipient.channel)
+    if not is_last or every_s == 0:
+        return []
+    if every_s is None:
+        return first_reminders_s(recipient, REMINDERS_SHOWN)
+    return [recipient.after_s + number * every_s for number in range(1, REMINDERS_SHOWN + 1)]
 
 
 def _reminders(alert: RoutedAlert, recipient: Recipient) -> str:

@@ -1,9 +1,9 @@
 """Opens, changes and closes incidents according to the statuses.
 
 The invariant: a subject has at most one open incident, which follows every status that has held for the
-debounce time. An unknown status changes nothing (ledger/incidents.py has the table). A transition and its
-notifications are one log entry, so neither exists without the other. problems.py decides when an outage or a
-warning has ended for people, and announce.py whether the incident is muted.
+debounce time. An unknown status changes nothing (ledger/incidents.py has the table). The alerts of an
+opening or a worsening are in the same log entry, so neither exists without the other.
+problems.py decides when an outage or a warning has ended for people, and announce.py whether it is muted.
 """
 
 from __future__ import annotations
@@ -63,6 +63,7 @@ UPLINK_BACK_S: Final = 15.0
 CLUSTER_DRAFTS_MAX: Final = 10
 """Each draft repeats the reason, which for the cluster may be a long list. announce.py notifies the rest."""
 _LEFT_TO_LATER_PASS: Final = (NoticeKind.FIRING, NoticeKind.CHANGED)
+"""A first alert may have to wait for a cause, and a finding counts once the ledger shows that it persists."""
 
 
 class Ending(StrEnum):
@@ -445,11 +446,7 @@ def _shift_to(context: Context, incident: Incident, content: Notice) -> Shift:
 
 
 def _shift_drafts(context: Context, before: Incident, after: Incident, content: Notice) -> tuple[Draft, ...]:
-    """The messages that a change of the incident calls for. announce.py sends those that were due anyway.
-
-    It also sends first alerts, which may have to wait for a cause, and `changed`: a finding counts only once
-    the ledger shows that it does not alternate.
-    """
+    """The messages that a change of the incident calls for. announce.py sends those that were due anyway."""
     items = notifications_of(context, after)
     if not items or after.awaits_end or announce.mute_reason(context, after) is not None:
         return ()

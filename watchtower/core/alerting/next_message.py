@@ -34,7 +34,7 @@ from watchtower.core.verdicts import unknown
 
 
 class Reason(Enum):
-    """Why a channel gets a message."""
+    """Why a channel gets a message, in the order of the table."""
 
     STARTS_FLAPPING = auto()
     NOBODY_KNOWS = auto()

@@ -59,7 +59,7 @@ class ReminderTimes(Struct, frozen=True):
 def times_of(
     call: Recipient, _severity: Severity, grouping: Route | None, settings: Settings
 ) -> ReminderTimes:
-    """When a recipient is reminded of an alert of that severity. `grouping` is the route of its group."""
+    """When a recipient is reminded, alike for each severity. `grouping` is the route of its group."""
     if settings.traits(call.channel).must_be_fed:  # a dead man's switch
         return ReminderTimes(call.repeat_s)
     if grouping is None:
@@ -107,6 +107,8 @@ def due(
     late = active_hours.since_walls(context, incident, elapsed_s)
     back = {call.channel for call, wall in late.items() if _is_back_on_duty(context, call, wall, items)}
     for channel, call in {call.channel: call for call in calls}.items():
+        if pagers.is_getting_worse(context, incident, channel):
+            continue  # it would open a milder page right after that of the worsening
         times = _times_now(context, incident, call)
         if channel in back:
             yield channel, _next_reminder(context, incident, channel, items)
@@ -136,9 +138,8 @@ def next_in_s(
 def _times_now(context: Context, incident: Incident, call: Recipient) -> ReminderTimes:
     key, settings = groups.of(context, incident, call.channel), context.settings
     grouping = groups.route_of(key, settings)
-    if key and grouping is None:  # a reload has removed the route of its group
-        return ReminderTimes(call.repeat_s)
-    return times_of(call, incident.severity, grouping, settings)
+    times = times_of(call, incident.severity, grouping, settings)
+    return ReminderTimes(times.every_s) if key else times  # also if a reload has removed the group's route
 
 
 def _notified_wall(context: Context, mine: list[Notification]) -> float:

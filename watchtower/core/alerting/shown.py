@@ -6,6 +6,7 @@ of pages, the summaries of missed outages and a peer without a majority all read
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from operator import attrgetter
 
@@ -45,7 +46,8 @@ class Shown(Struct, gc=False):
     @property
     def delivered(self) -> list[Notification]:
         """The alerts that have certainly arrived."""
-        return [item for item in self.maybe_delivered if outbox.is_delivered(self.state, item)]
+        alerts = (item for item in self.messages if not (item.kind.is_end or item.is_retracted))
+        return [item for item in alerts if outbox.is_delivered(self.state, item)]
 
     @property
     def paged(self) -> list[Notification]:
@@ -82,11 +84,11 @@ def by_channel(state: State, items: Iterable[Notification]) -> dict[str, Shown]:
 
 
 def by_problem(state: State, items: Iterable[Notification]) -> dict[tuple[About, str], Shown]:
-    """What each channel shows of each outage and warning."""
-    found: dict[tuple[About, str], Shown] = {}
-    for item in sorted(items, key=attrgetter("order")):
-        found.setdefault((item.about, item.channel), Shown(state, [])).messages.append(item)
-    return found
+    """What each channel shows of each outage and warning. For speed, the messages keep their given order."""
+    found: defaultdict[tuple[About, str], list[Notification]] = defaultdict(list)
+    for item in items:
+        found[item.about, item.channel].append(item)
+    return {key: Shown(state, messages) for key, messages in found.items()}
 
 
 def shown_on(context: Context, incident: Incident, items: list[Notification]) -> dict[str, Shown]:

@@ -336,7 +336,8 @@ class LedgerAlerts:
             or (item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced)
         )
         for (about, channel), shown in by_problem(state, items).items():
-            self._ends.setdefault((shown.messages[0].service, channel), []).extend(shown.ends)
+            if ends := shown.ends:
+                self._ends.setdefault((ends[0].service, channel), []).extend(ends)
             if alerts := shown.maybe_delivered:
                 self._left[about, channel] = alerts
             for item in shown.delivered if outbox.is_problem_open(state, shown.messages[0]) else ():

@@ -10,7 +10,8 @@ from watchtower.core import commands as c
 from watchtower.core.alerting import next_message, wanted
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.next_message import Reason
-from watchtower.core.model import Level, NoticeKind, Opinion, Outcome, Vote
+from watchtower.core.model import Level, Matcher, NoticeKind, Opinion, Outcome, Vote
+from watchtower.core.schema.routes import Route
 
 CHANNELS = {"chat": "", "mail": ""}
 
@@ -111,3 +112,33 @@ def test_a_recipient_whose_last_alert_was_a_copy_gets_news_of_its_own():
         "chat",
         "mail",
     }
+
+
+def test_a_late_copy_of_a_warning_is_not_the_last_word_on_an_outage():
+    routes = (
+        Route(match=(Matcher(label="severity", patterns=("critical",)),), notify=("mail",)),
+        Route(notify=("chat",)),
+    )
+    config = replace(
+        settings(service("web", alert=None), channels={"chat": "mail", "mail": ""}), routes=routes
+    )
+    book = warned(config)
+    (first,) = book.items(1)
+    book.claim(first)
+    book.settle(first, Outcome.REJECTED)
+    book.fails()
+    for boot in (120.0, 410.0, 411.0):
+        run_pass(book, config, boot)
+    on_mail = [item.notice.level for item in book.items(1) if item.channel == "mail"]
+    assert Level.DEGRADED in on_mail
+    assert on_mail[-1] is Level.DOWN
+
+
+def test_no_reminder_of_a_warning_follows_the_alert_of_its_outage():
+    config = routed_to("chat")
+    config = replace(config, channels={"chat": replace(config.channels["chat"], schema="pagerduty")})
+    book = warned(config)
+    deliver(book)
+    book.fails()
+    run_pass(book, config, 1_901.0)
+    assert [item.kind for item in book.items(1)] == [NoticeKind.FIRING, NoticeKind.WORSENED]
