@@ -172,23 +172,20 @@ def test_two_services_open_in_one_pass() -> None:
 
 @without_courses()
 def test_a_worsening_is_notified() -> None:
-    """An incident that worsens is notified on each channel, with an id of its own each time."""
+    """An incident that worsens is notified, unless the channel still shows that status."""
     book = Book()
-    ids = []
     for peer in ("a", "b"):
         book.report(peer, {"web": Vote(opinion=Opinion.DEGRADED, since_wall=WALL)})
     do_all(book)
-    for turn in range(2):
+    for turn, kinds in enumerate(([NoticeKind.WORSENED], [])):
         book.fails()
         command = only(book, boot=BOOT + turn)
-        assert (command.level, [d.kind for d in command.drafts]) == (Level.DOWN, [NoticeKind.WORSENED])
-        ids += [draft.id for draft in command.drafts]
+        assert (command.level, [d.kind for d in command.drafts]) == (Level.DOWN, kinds)
         book.must("a", command)
         book.report("b", {"web": Vote(opinion=Opinion.DEGRADED, since_wall=WALL)})
         eased = only(book, boot=BOOT + turn + 0.5)
         assert (eased.level, eased.drafts) == (Level.DEGRADED, ())
         book.must("a", eased)
-    assert len(set(ids)) == 2
 
 
 def test_up_closes() -> None:
