@@ -12,11 +12,11 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import active_hours, groups, pagers, routing
+from watchtower.core.alerting import active_hours, groups, routing
 from watchtower.core.alerting.context import Context, notifications_of, of_problem
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.alerting.still_failing import is_supported, no_longer_fails
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import row_of
 from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Instant, NoticeKind, Notification
 
@@ -39,11 +39,12 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
     If all alerts were retracted and only a follow-up remains, no new alert is sent, so the latest retracted
     alert counts.
     """
+    problem = incident.problem
     severe = [
         item
         for item in of_problem(incident, items)
         if item.notice.severity.rank <= incident.severity.rank
-        and not (item.is_held or _has_settled_since(incident, item))
+        and not (item.is_held or (problem and incidents.has_settled_since(problem, item.notice)))
     ]
     standing = [item for item in severe if outbox.is_standing_alert(context.state, item)]
     alerts = [item for item in standing if not item.kind.is_follow_up]
@@ -51,18 +52,6 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
         retracted = (item for item in severe if item.is_retracted and not item.kind.is_follow_up)
         return max(retracted, key=lambda item: (item.kind is NoticeKind.FIRING, item.order), default=None)
     return min(alerts, key=lambda item: (item.flush or item.order, item.order), default=None)
-
-
-def _has_settled_since(incident: Incident, item: Notification) -> bool:
-    problem, then = incident.problem, item.notice.problem
-    is_settled = problem is not None and problem.has_settled and item.outage_number == problem.number
-    return is_settled and not (then and then.has_settled)
-
-
-def running_since(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
-    """The `first_alert`, unless the incident is open only for lack of a proven recovery."""
-    first = first_alert(context, incident, items)
-    return None if first is None or no_longer_fails(context, incident) else first
 
 
 def elapsed_since_s(context: Context, first: Notification) -> float:
@@ -154,8 +143,7 @@ def steps(
         channel = call.channel
         earlier = before_handover(context, call, first, items)
         was_sent = any(item.kind is NoticeKind.ESCALATION and item.notice.step >= step for item in earlier)
-        # A step would open a milder page right after that of the worsening.
-        if not step or was_sent or pagers.is_getting_worse(context, incident, channel):
+        if not step or was_sent:
             continue
         number = f"{incident.number}.{first.created_wall}.{call.after_s:g}"
         number += repeat_suffix(context, items, NoticeKind.ESCALATION, channel, step)

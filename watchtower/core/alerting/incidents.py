@@ -210,9 +210,8 @@ def _end(
     if status.level is Level.UP:
         verdict = _after_flapping(held.verdict) if incident.is_flapping else held.verdict
         return replace(_close(context, incident, verdict, problem), unsent=unsent or UNSET)
-    shift = _shift_course(
-        context, incident, status, problems.after_outage(context, incident, problem, status)
-    )
+    course = problems.after_outage(context, incident, problem, status)
+    shift, _ = _shift_and_notice(context, incident, status, course)
     content = Notice(
         level=shift.level,
         reason=shift.reason,
@@ -253,12 +252,19 @@ def _warning_drafts(context: Context, incident: Incident, of_outage: list[Notifi
     return _drafts(context, incident, first, number_of(incident), notice_of(context, incident))
 
 
-def _shift_course(context: Context, incident: Incident, status: problems.Status, course: Course) -> Shift:
-    """Move the incident to that status and course, with the alerts that this calls for."""
+def _shift_and_notice(
+    context: Context, incident: Incident, status: problems.Status, course: Course
+) -> tuple[Shift, Notice]:
+    """The command, without alerts, that moves the incident to that status and course, and its notice."""
     moved = replace(incident, level=status.level, severity=status.severity, course=course)
     content, problem = notice_of(context, moved), moved.problem
     is_flapping = problem is not None and problem.is_flapping
-    shift = replace(_shift_to(context, incident, content), is_flapping=is_flapping, course=course)
+    return replace(_shift_to(context, incident, content), is_flapping=is_flapping, course=course), content
+
+
+def _shift_course(context: Context, incident: Incident, status: problems.Status, course: Course) -> Shift:
+    """Move the incident to that status and course, with the alerts that this calls for."""
+    shift, content = _shift_and_notice(context, incident, status, course)
     # The timeline stays without the new line, which is how the reasons to mute recognize a worsening.
     shifted = replace(incidents.shifted(incident, shift, context.state.gate), timeline=incident.timeline)
     before = incident.course.warning if incident.course else None
@@ -450,9 +456,9 @@ def _shift_drafts(context: Context, before: Incident, after: Incident, content: 
     items = notifications_of(context, after)
     if not items or after.awaits_end or announce.mute_reason(context, after) is not None:
         return ()
-    due_anyway = next_messages(context, before, items)
-    messages = (one for one in next_messages(context, after, items) if one not in due_anyway)
-    kinds = {one.channel: one.kind for one in messages if one.kind not in _LEFT_TO_LATER_PASS}
+    messages = [one for one in next_messages(context, after, items) if one.kind not in _LEFT_TO_LATER_PASS]
+    due_anyway = next_messages(context, before, items) if messages else ()
+    kinds = {one.channel: one.kind for one in messages if one not in due_anyway}
     # The time makes the id unique: an incident may worsen, ease and worsen again.
     return _drafts(context, after, kinds, f"{after.number}.{after.timeline[-1].at_wall}", content)
 

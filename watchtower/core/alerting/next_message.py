@@ -74,10 +74,10 @@ def _is_flapping_by_count(wanted: Wanted) -> bool:
 
 
 def _has_lasted(alert: Notification, wanted: Wanted) -> bool:
-    problem, then = wanted.incident.problem, alert.notice.problem
+    problem = wanted.incident.problem
     if problem is None:
         return alert.kind is NoticeKind.FLAPPING and not wanted.incident.is_flapping
-    return problem.has_settled and alert.outage_number == problem.number and not (then and then.has_settled)
+    return incidents.has_settled_since(problem, alert.notice)
 
 
 def _is_other_problem(alert: Notification, wanted: Wanted) -> bool:

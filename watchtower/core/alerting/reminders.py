@@ -107,8 +107,6 @@ def due(
     late = active_hours.since_walls(context, incident, elapsed_s)
     back = {call.channel for call, wall in late.items() if _is_back_on_duty(context, call, wall, items)}
     for channel, call in {call.channel: call for call in calls}.items():
-        if pagers.is_getting_worse(context, incident, channel):
-            continue  # it would open a milder page right after that of the worsening
         times = _times_now(context, incident, call)
         if channel in back:
             yield channel, _next_reminder(context, incident, channel, items)
@@ -142,7 +140,7 @@ def _times_now(context: Context, incident: Incident, call: Recipient) -> Reminde
     return ReminderTimes(times.every_s) if key else times  # also if a reload has removed the group's route
 
 
-def _notified_wall(context: Context, mine: list[Notification]) -> float:
+def _notified_wall(context: Context, mine: Iterable[Notification]) -> float:
     """When the channel last got one of these alerts; infinite while one is queued."""
     state = context.state
     alerts = [item for item in mine if outbox.is_standing_alert(state, item)]
@@ -178,14 +176,8 @@ def _after_last_message_wall(
 
 def _is_back_on_duty(context: Context, call: Recipient, since_wall: float, items: list[Notification]) -> bool:
     """True for a first recipient that has had no notification since its route became active."""
-    state = context.state
-    return not call.after_s and not any(
-        outbox.is_unfinished(state, item)
-        or max(item.created_wall, outbox.message_of(state, item).settled_wall) >= since_wall
-        for item in items
-        if outbox.is_standing_alert(state, item)
-        if item.channel == call.channel or routing.went_to(context, call, item)
-    )
+    mine = (item for item in items if item.channel == call.channel or routing.went_to(context, call, item))
+    return not call.after_s and _notified_wall(context, mine) < since_wall
 
 
 def _next_reminder(context: Context, incident: Incident, channel: str, items: list[Notification]) -> FollowUp:
@@ -220,7 +212,7 @@ def pages_again(
         if channel == item.channel or channel not in informed
     }
     for channel in sorted(channels):
-        if routing.is_off_duty(context, channel) or pagers.is_getting_worse(context, incident, channel):
+        if routing.is_off_duty(context, channel):
             continue
         number = f"{incident.number}.again.{end.at_wall}"
         number += escalation.repeat_suffix(context, items, NoticeKind.REMINDER, channel, 0)

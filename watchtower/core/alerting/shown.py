@@ -20,7 +20,7 @@ from watchtower.core.model import Incident, Notification, State
 
 
 class Shown(Struct, gc=False):
-    """The `messages` to one channel about an incident, or about one of its problems, oldest first.
+    """The `messages` to one channel about an incident, or about one of its problems.
 
     `shown_on` adds the rest. `latest`: the last alert that still holds, which may have gone to the previous
     person on call. `is_withdrawn`: an alert was withdrawn, retracted, or made outdated by a restore.
@@ -32,11 +32,6 @@ class Shown(Struct, gc=False):
     latest: Notification | None = None
     is_withdrawn: bool = False
     is_removed: bool = False
-
-    @property
-    def standing(self) -> list[Notification]:
-        """The alerts that were sent or will be."""
-        return [item for item in self.messages if outbox.is_standing_alert(self.state, item)]
 
     @property
     def maybe_delivered(self) -> list[Notification]:
@@ -76,7 +71,7 @@ class Shown(Struct, gc=False):
 
 
 def by_channel(state: State, items: Iterable[Notification]) -> dict[str, Shown]:
-    """What each channel shows of the incident that has these notifications."""
+    """What each channel shows of the incident that has these notifications, oldest first."""
     found: dict[str, Shown] = {}
     for item in sorted(items, key=attrgetter("order")):
         found.setdefault(item.channel, Shown(state, [])).messages.append(item)

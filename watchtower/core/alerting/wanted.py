@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cached_property
 from operator import attrgetter
 
 from msgspec import Struct
 
-from watchtower.core.alerting import active_hours, escalation, flapping, reminders, restored, routing
+from watchtower.core.alerting import active_hours, escalation, flapping, pagers, reminders, restored, routing
 from watchtower.core.alerting.context import Context, agreed_finding
 from watchtower.core.alerting.escalation import FollowUp
 from watchtower.core.alerting.shown import Shown
+from watchtower.core.alerting.still_failing import no_longer_fails
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Notification, Verdict, finding_of
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT
@@ -119,14 +120,19 @@ def channels_to_update(context: Context, incident: Incident, items: list[Notific
 
 def follow_ups(context: Context, incident: Incident, items: list[Notification]) -> FollowUps:
     """The escalation steps and reminders that are due, given all notifications of the incident."""
-    first = escalation.running_since(context, incident, items)
-    if first is None:
+    first = escalation.first_alert(context, incident, items)
+    if first is None or no_longer_fails(context, incident):
         return FollowUps()
     elapsed_s = escalation.elapsed_since_s(context, first)
     due_s = escalation.step_times_s(context, incident, elapsed_s, items)
     reached = [call for call in reminders.recipients(context, incident) if due_s[call] <= elapsed_s]
+
+    def by_channel(due: Iterable[tuple[str, FollowUp]]) -> dict[str, FollowUp]:
+        # A follow-up would open a milder page right after that of a worsening.
+        return {name: one for name, one in due if not pagers.is_getting_worse(context, incident, name)}
+
     return FollowUps(
-        dict(escalation.steps(context, incident, due_s, first=first, items=items)),
-        dict(reminders.pages_again(context, incident, items)),
-        dict(reminders.due(context, incident, reached, first=first, items=items)),
+        by_channel(escalation.steps(context, incident, due_s, first=first, items=items)),
+        by_channel(reminders.pages_again(context, incident, items)),
+        by_channel(reminders.due(context, incident, reached, first=first, items=items)),
     )

@@ -214,12 +214,15 @@ def _has_new_finding(before: Incident, after: Incident) -> bool:
 
 def has_news(problem: Problem, sent: Notice) -> bool:
     """True if an outage has begun, another condition has failed, or flapping has settled since `sent`."""
-    then = sent.problem
-    if problem.number != (sent.outage or 0):
+    if problem.number != (sent.outage or 0) or has_settled_since(problem, sent):
         return True
-    if problem.has_settled and not (then and then.has_settled):
-        return True
-    return problem.additions > (then.additions if then else 0)
+    return problem.additions > (sent.problem.additions if sent.problem else 0)
+
+
+def has_settled_since(problem: Problem, sent: Notice) -> bool:
+    """True if `sent` is about this problem, and a relapse has lasted since."""
+    is_known = sent.problem and sent.problem.has_settled
+    return problem.has_settled and problem.number == (sent.outage or 0) and not is_known
 
 
 def unacknowledged(incident: Incident) -> Incident:
