@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import cProfile
 import time
+import timeit
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -79,18 +82,25 @@ def test_a_cause_that_was_held_does_not_wait_for_the_records_of_what_it_hides(mo
     assert all(one.muted for one in rows.values() if one.number > 1)
 
 
-@pytest.mark.slow
-def test_a_pass_in_which_nothing_changes_is_cheap() -> None:
-    """Five hundred grouped incidents, checked four times a second: a few milliseconds at most."""
-    storm = Storm(MANY)
+def cost_per_incident(many: int) -> tuple[float, float]:
+    """The function calls and the least CPU time of a pass over that many grouped incidents."""
+    storm = Storm(many)
     while storm.decided():
         pass
-    spent_s = []
-    for _ in range(20):
-        begun_s = time.thread_time()
-        assert decide(storm.book.state, storm.config, storm.view, instant(storm.boot)) == ()
-        spent_s.append(time.thread_time() - begun_s)
-    assert min(spent_s) < 0.02, "a hundred times what it may cost would be a tenth of all time"
+    idle = partial(decide, storm.book.state, storm.config, storm.view, instant(storm.boot))
+    profile = cProfile.Profile()
+    assert profile.runcall(idle) == ()
+    cpu_s = min(timeit.repeat(idle, timer=time.thread_time, number=1, repeat=20))
+    return sum(entry.callcount for entry in profile.getstats()) / many, cpu_s / many
+
+
+@pytest.mark.slow
+def test_a_pass_in_which_nothing_changes_is_cheap() -> None:
+    """It runs four times a second. Calls are the same on every machine; the ratio sees work within a call."""
+    _, few_s = cost_per_incident(100)
+    calls, many_s = cost_per_incident(2_000)
+    assert calls < 130
+    assert many_s < 3 * few_s
 
 
 def test_when_the_cause_is_resolved_all_are_held_and_those_that_stay_are_notified() -> None:
