@@ -737,7 +737,7 @@ class NoticeKind(StrEnum):
     @property
     def is_news(self) -> bool:
         """True for an alert that says how the incident has begun or changed."""
-        return self in _NEWS
+        return self.is_alert and not self.is_follow_up
 
     @property
     def is_end(self) -> bool:
@@ -755,13 +755,6 @@ class NoticeKind(StrEnum):
         return self in _NO_INCIDENT and self not in (NoticeKind.DIGEST, NoticeKind.CEILING)
 
 
-_NEWS: Final = (
-    NoticeKind.FIRING,
-    NoticeKind.WORSENED,
-    NoticeKind.CHANGED,
-    NoticeKind.FLAPPING,
-    NoticeKind.SETTLED,
-)
 _ENDS: Final = (NoticeKind.RESOLVED, NoticeKind.EASED)
 _NO_INCIDENT: Final = (
     NoticeKind.DIGEST,

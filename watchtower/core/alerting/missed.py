@@ -12,7 +12,7 @@ from msgspec import UNSET
 
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, is_full, narrowed, per_pass
-from watchtower.core.alerting.shown import by_problem
+from watchtower.core.alerting.shown import Shown
 from watchtower.core.commands import Command, Draft, Enqueue
 from watchtower.core.ledger import outbox
 from watchtower.core.meanings import Meaning, SummaryCause
@@ -153,13 +153,12 @@ def _group(settings: Settings, item: Notification, channel: str) -> str:
 def _notified_channels(state: State, settings: Settings) -> dict[outbox.About, set[str]]:
     """The channels that were or will be notified of each problem. Closing a page does not count."""
     found: dict[outbox.About, set[str]] = {}
-    for (about, channel), shown in by_problem(state, state.notifications.values()).items():
-        for item in shown.readable:
-            if item.kind is NoticeKind.MISSED:
-                for member in filter(None, map(state.notifications.get, item.members)):
-                    found.setdefault(member.about, set()).add(channel)
-            elif item.incident and not (item.kind.is_end and settings.traits(channel).shows_only_alerts):
-                found.setdefault(about, set()).add(channel)
+    for item in Shown(state, list(state.notifications.values())).readable:
+        if item.kind is NoticeKind.MISSED:
+            for member in filter(None, map(state.notifications.get, item.members)):
+                found.setdefault(member.about, set()).add(item.channel)
+        elif item.incident and not (item.kind.is_end and settings.traits(item.channel).shows_only_alerts):
+            found.setdefault(item.about, set()).add(item.channel)
     return found
 
 

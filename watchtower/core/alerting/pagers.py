@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from watchtower.core import indexes
 from watchtower.core.alerting import routing
 from watchtower.core.alerting.context import Context, notifications_of, of_problem, per_pass
-from watchtower.core.alerting.shown import by_channel
+from watchtower.core.alerting.shown import Shown, by_channel
 from watchtower.core.ledger import outbox, pagers, timeline
 from watchtower.core.model import Incident, Notice, NoticeKind, Notification, Stage, State
 
@@ -166,7 +166,6 @@ def _page_beside_others(
 
 def _opening_alerts(state: State, items: list[Notification]) -> list[_Alert]:
     """The notifications that have opened a page, or will."""
-    paged = (item for shown in by_channel(state, items).values() for item in shown.paged)
     return [
         _Alert(
             item.channel,
@@ -175,7 +174,7 @@ def _opening_alerts(state: State, items: list[Notification]) -> list[_Alert]:
             item.notice,
             outbox.is_withdrawn(state, item),
         )
-        for item in sorted(paged, key=lambda item: item.order)
+        for item in sorted(Shown(state, items).paged, key=lambda item: item.order)
     ]
 
 

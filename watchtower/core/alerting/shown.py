@@ -6,7 +6,6 @@ of pages, the summaries of missed outages and a peer without a majority all read
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable
 from operator import attrgetter
 
@@ -15,16 +14,15 @@ from msgspec import Struct
 from watchtower.core.alerting import restored, routing
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox, pagers
-from watchtower.core.ledger.outbox import About
 from watchtower.core.model import Incident, Notification, State
 
 
 class Shown(Struct, gc=False):
-    """The `messages` to one channel about an incident, or about one of its problems.
+    """What these `messages` show. Each property judges them one by one, so they may be of several channels.
 
-    `shown_on` adds the rest. `latest`: the last alert that still holds, which may have gone to the previous
-    person on call. `is_withdrawn`: an alert was withdrawn, retracted, or made outdated by a restore.
-    `is_removed`: the channel has had an alert, and has left the configuration since.
+    `shown_on` adds the rest, for one channel. `latest`: the last alert that still holds, which may have gone
+    to the previous person on call. `is_withdrawn`: an alert was withdrawn, retracted, or made outdated by a
+    restore. `is_removed`: the channel has had an alert, and has left the configuration since.
     """
 
     state: State
@@ -76,14 +74,6 @@ def by_channel(state: State, items: Iterable[Notification]) -> dict[str, Shown]:
     for item in sorted(items, key=attrgetter("order")):
         found.setdefault(item.channel, Shown(state, [])).messages.append(item)
     return found
-
-
-def by_problem(state: State, items: Iterable[Notification]) -> dict[tuple[About, str], Shown]:
-    """What each channel shows of each outage and warning. For speed, the messages keep their given order."""
-    found: defaultdict[tuple[About, str], list[Notification]] = defaultdict(list)
-    for item in items:
-        found[item.about, item.channel].append(item)
-    return {key: Shown(state, messages) for key, messages in found.items()}
 
 
 def shown_on(context: Context, incident: Incident, items: list[Notification]) -> dict[str, Shown]:

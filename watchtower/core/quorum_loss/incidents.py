@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from watchtower.core.alerting import active_hours, announce, escalation, groups, muting
 from watchtower.core.alerting.context import Context, per_pass
 from watchtower.core.alerting.incidents import transitions
-from watchtower.core.alerting.shown import by_problem
+from watchtower.core.alerting.shown import Shown
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import decisions, incidents, outbox
 from watchtower.core.ledger.incidents import Move
@@ -329,18 +329,19 @@ class LedgerAlerts:
         self._steps: dict[tuple[int, str], int] = {}
         self._ends: dict[tuple[str, str], list[Notification]] = {}
         # An earlier incident of the cluster is not about this loss of the majority.
-        items = (
+        items = [
             item
             for item in state.notifications.values()
             if item.kind.is_end
             or (item.kind.is_alert and item.service != CLUSTER_SUBJECT and item.id not in replaced)
-        )
-        for (about, channel), shown in by_problem(state, items).items():
-            if ends := shown.ends:
-                self._ends.setdefault((ends[0].service, channel), []).extend(ends)
-            if alerts := shown.maybe_delivered:
-                self._left[about, channel] = alerts
-            for item in shown.delivered if outbox.is_problem_open(state, shown.messages[0]) else ():
+        ]
+        shown = Shown(state, items)
+        for item in shown.ends:
+            self._ends.setdefault((item.service, item.channel), []).append(item)
+        for item in shown.maybe_delivered:
+            self._left.setdefault((item.about, item.channel), []).append(item)
+        for item in shown.delivered:
+            if outbox.is_problem_open(state, item):
                 self._note_open_alert(item)
         self.incidents = {number for number, _ in self._steps}
         """The numbers of the incidents that were announced as down on any channel."""
