@@ -45,6 +45,12 @@ def test_route_test(tmp_path):
     assert [one["mentions"] for one in notified] == [["@here", "U012ABCDEF"], []]
 
 
+def test_route_test_takes_any_severity_that_the_file_allows(tmp_path):
+    load_text(tmp_path, FILE + "prometheus: {labels: [severity]}\n")
+    done = in_process("route", "test", "shop", "severity=page", "--json", cwd=tmp_path)
+    assert [one["channel"] for one in json.loads(done.stdout)["told"]] == ["chat", "mail"]
+
+
 def test_a_mentioned_rotation(tmp_path):
     rotation = "rotations: {duty: {people: [mail], every: 'day 09:00', start: 2026-01-01}}\n"
     load_text(tmp_path, FILE.replace('"@here"', "duty") + rotation)

@@ -17,7 +17,7 @@ from watchtower.core.alerting.escalation import FollowUp
 from watchtower.core.alerting.routing import Recipient
 from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.groups import flushed_wall
-from watchtower.core.model import Incident, NoticeKind, Notification, Severity, zero_if_future
+from watchtower.core.model import Incident, NoticeKind, Notification, zero_if_future
 from watchtower.core.schema.routes import Route
 from watchtower.core.settings import Settings
 
@@ -56,9 +56,7 @@ class ReminderTimes(Struct, frozen=True):
         return notified_s <= self.at_s(number) - min(REMINDER_GAP_S, self.every_s / 2)
 
 
-def times_of(
-    call: Recipient, _severity: Severity, grouping: Route | None, settings: Settings
-) -> ReminderTimes:
+def times_of(call: Recipient, _severity: str, grouping: Route | None, settings: Settings) -> ReminderTimes:
     """When a recipient is reminded, alike for each severity. `grouping` is the route of its group."""
     if settings.traits(call.channel).must_be_fed:  # a dead man's switch
         return ReminderTimes(call.repeat_s)

@@ -103,9 +103,7 @@ def routed(
         and groups.key_of(route, labels.get("service") or ALERT_PREFIX, labels, settings)
     }
     reminded = {
-        call.channel: reminders.times_of(
-            call, Severity(labels["severity"]), grouping.get(call.channel), settings
-        )
+        call.channel: reminders.times_of(call, labels["severity"], grouping.get(call.channel), settings)
         for call in audience.calls
     }
     mentioned: dict[str, list[str]] = {}
