@@ -27,7 +27,8 @@ from watchtower.probes.prober import Prober
 from watchtower.probes.supervisor import _worker_of
 
 UP, DOWN = Opinion.UP, Opinion.DOWN
-RETRIED = "; the login is retried every 10m"
+RETRIED = "; the login is retried after 10m"
+RETRIED_SOON = "; the login is retried after 1m"
 
 
 class Peer:
@@ -168,16 +169,62 @@ def test_an_expired_session_is_never_a_failure(scene):
         ),
     ],
 )
-def test_a_refused_login_is_down_and_waits_ten_minutes(scene, answer, reason):
+def test_a_login_that_has_never_worked_is_down_and_waits_ten_minutes(scene, answer, reason):
     async def story(shop, peer):
-        assert await peer.says() == "up"
         shop.answers["/login"] = answer
-        said = {await peer.says(after_s=wait_s) for wait_s in (301, 1, *[30] * 19)}
-        assert (said, shop.logins) == ({f"step 1, POST /login: {reason}{RETRIED}"}, 2)
+        said = {await peer.says(after_s=wait_s) for wait_s in (0, 1, *[30] * 19)}
+        assert (said, shop.logins) == ({f"step 1, POST /login: {reason}{RETRIED}"}, 1)
         del shop.answers["/login"]
         assert await peer.says(after_s=30) == "up"
 
     scene(story)
+
+
+async def minutes_with_logins(shop, peer, minutes):
+    """Probe once a minute. Returns the minutes from now in which a password was sent."""
+    found = []
+    for minute in range(minutes):
+        before = shop.logins
+        await peer.probe(after_s=60 if minute else 0)
+        found += [minute] * (shop.logins - before)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("retry", "minutes"), [("10m", [0, 1, 3, 7, 15, 25]), ("3m", [0, 1, 3, *range(6, 27, 3)])]
+)
+def test_a_login_that_has_worked_is_retried_after_doubling_pauses(scene, retry, minutes):
+    async def story(shop, peer):
+        for _ in range(2):  # a success starts the pauses afresh
+            assert await peer.says(after_s=600) == "up"
+            shop.answers |= {"/login": status(401), "/orders": status(401)}
+            assert await minutes_with_logins(shop, peer, 27) == minutes
+            shop.answers.clear()
+
+    scene(story, lambda shop: {"orders": shop.service(login_retry=retry)})
+
+
+def test_a_short_refusal_is_over_after_a_minute(scene):
+    async def story(shop, peer):
+        assert await peer.says() == "up"
+        shop.answers["/login"] = status(401)
+        assert await peer.says(after_s=301) == f"step 1, POST /login: HTTP 401{RETRIED_SOON}"
+        assert ((await peer.probe(after_s=30)).opinion, shop.logins) == (DOWN, 2)
+        shop.answers.clear()
+        assert await peer.says(after_s=30) == "up"
+
+    scene(story)
+
+
+def test_a_refusal_that_looks_like_success_has_doubling_pauses_if_the_service_has_worked(scene):
+    async def story(shop, peer):
+        shop.answers |= {"/login": status(200), "/orders": status(200)}
+        assert await peer.says() == "up"
+        shop.answers["/orders"] = status(401)
+        # The second login follows at once, because another peer may have ended the first session.
+        assert await minutes_with_logins(shop, peer, 28) == [0, 1, 2, 4, 8, 16, 26]
+
+    scene(story, lambda shop: {"orders": shop.service({"keep": {}}, headers={}, expect=[])})
 
 
 def test_while_a_refusal_is_repeated_an_outage_has_its_own_reason(scene):
@@ -199,9 +246,9 @@ def test_the_end_of_maintenance_ends_the_wait(scene, page):
     async def story(shop, peer):
         assert await peer.says() == "up"
         shop.answers |= {"/login": page, "/orders": page, "/sorry": status(200)}
-        assert all([(await peer.says(after_s=30)).endswith(RETRIED) for _ in range(4)])
+        assert all([(await peer.says(after_s=10)).endswith(RETRIED_SOON) for _ in range(4)])
         shop.answers.clear()
-        assert (await peer.says(after_s=30), shop.logins) == ("up", 3)
+        assert (await peer.says(after_s=10), shop.logins) == ("up", 3)
 
     scene(story)
 
@@ -219,7 +266,7 @@ def test_a_page_that_keeps_changing_ends_only_one_wait(scene):
 def test_a_rate_limit_is_obeyed(scene):
     async def story(shop, peer):
         shop.answers["/login"] = status(429, headers={"Retry-After": "45"})
-        assert await peer.says() == "step 1, POST /login: HTTP 429; the login is retried every 45s"
+        assert await peer.says() == "step 1, POST /login: HTTP 429; the login is retried after 45s"
         for logins in (1, 2):
             assert ((await peer.probe(after_s=30)).opinion, shop.logins) == (DOWN, logins)
 
@@ -382,7 +429,8 @@ def test_a_dozen_services_share_one_login_and_one_refusal(scene):
         shop.tokens.clear()
         assert (await all_say(), shop.logins) == ({"up"}, 2)
         shop.answers["/login"] = status(401)
-        assert (await all_say(after_s=301), shop.logins) == ({f"step 1, POST /login: HTTP 401{RETRIED}"}, 3)
+        said = await all_say(after_s=301)
+        assert (said, shop.logins) == ({f"step 1, POST /login: HTTP 401{RETRIED_SOON}"}, 3)
 
     scene(story, lambda shop: {name: shop.service(url=f"{shop.url}/{name}") for name in names})
 
@@ -404,7 +452,7 @@ def test_a_standing_warning_neither_repeats_nor_hides_the_login(scene):
         assert {(await peer.probe(after_s=30)).opinion for _ in range(5)} == {Opinion.DEGRADED}
         assert shop.logins == 1
         shop.answers["/login"] = status(403)
-        assert await peer.says(after_s=200) == f"step 1, POST /login: HTTP 403{RETRIED}"
+        assert await peer.says(after_s=200) == f"step 1, POST /login: HTTP 403{RETRIED_SOON}"
 
     scene(story, lambda shop: {"orders": shop.service(warn="length(json.orders) > 5")})
 
@@ -692,8 +740,8 @@ def test_django_with_its_form_and_with_a_token(tmp_path):
             site.control(password="another")
             for after_s in (301, 1, 30):
                 assert await both(after_s) == [
-                    f"step 2, POST /accounts/login/: shows the login form again{RETRIED}",
-                    f"step 1, POST /api/token/: HTTP 400{RETRIED}",
+                    f"step 2, POST /accounts/login/: shows the login form again{RETRIED_SOON}",
+                    f"step 1, POST /api/token/: HTTP 400{RETRIED_SOON}",
                 ]
             assert site.control(password=PASSWORD)["refused"] == ["/accounts/login/", "/api/token/"]
             assert await both(600) == ["up", "up"]

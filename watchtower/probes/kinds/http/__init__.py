@@ -147,7 +147,7 @@ class HttpTarget(Trusting, frozen=True, kw_only=True, tag="http", cache_hash=Tru
     login_reuse_s: Annotated[float, Key(duration(0, 86_400), "how long the login of `before` is reused")] = (
         300.0
     )
-    login_retry_s: Annotated[float, Key(duration(1, 86_400), "pause after it was refused")] = 600.0
+    login_retry_s: Annotated[float, Key(duration(1, 86_400), "longest pause after a refusal")] = 600.0
     login_page: Annotated[
         str,
         Key(

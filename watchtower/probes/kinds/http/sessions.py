@@ -5,10 +5,12 @@ session from looking like an outage:
 
 1. A session is used for `login_reuse`.
 2. After a failed response to a reused session, the probe logs in and asks again. Once FRUITLESS_MAX sessions
-   have failed in the same way, the next login waits. It waits for `login_retry` if the steps show no
+   have failed in the same way, the next login waits. It waits as after a refusal if the steps show no
    evidence of success, because some servers refuse a login with a response that looks like one.
-3. After a refused login, no password is sent for `login_retry`, and probes repeat the refusal. Each requests
+3. After a refused login, no password is sent for a pause, and probes repeat the refusal. Each requests
    the page of the login without one. If that has changed, as after maintenance, one more login is tried.
+4. That pause is `login_retry`. If the login has worked, the server is more likely at fault than the password.
+   The pause is then a minute, and doubles with each refusal until it is `login_retry`.
 """
 
 from __future__ import annotations
@@ -51,7 +53,12 @@ _Certificate = tuple[str, tuple[Validity, ...], bool]
 FRUITLESS_MAX: Final = 2
 """One is too few: where an account has only one session, another peer's login can end a new one at once."""
 _PAUSE_S: Final = 60.0
-"""Between logins that do not help but cannot lock the account, and after a 429 without `Retry-After`."""
+"""Between logins that do not help but cannot lock the account, and after a 429 without `Retry-After`.
+
+It is also the first pause after a login that has worked is refused.
+"""
+_DOUBLINGS_MAX: Final = 11
+"""That exceeds the longest `login_retry`."""
 _NO_LOGIN_THERE: Final = (404, 405, 410)
 _ANSWERED: Final = (ResultKind.STATUS, ResultKind.CONDITION, ResultKind.PROTOCOL)
 _UNAUTHORIZED: Final = (401, 403)
@@ -117,6 +124,22 @@ class _Login:
         self.fruitless: Counter[Hashable] = Counter()
         """By kind of failure, how many sessions have had it since one of the `failing` services recovered."""
         self.failing: set[str] = set()
+        self.served: set[str] = set()
+        """The services that have succeeded with any of its sessions."""
+        self.is_proven = False
+        """Whether the steps have ever shown that the password is right."""
+        self.refusals = 0
+        """How often it was refused since the steps last succeeded."""
+
+    def count_refusal(self) -> float:
+        """Record a refusal, and return the pause of rule 4."""
+        self.refusals += 1
+        return _doubled_pause_s(self.refusals - 1) if self.is_proven or self.served else math.inf
+
+    def fruitless_pause_s(self, service: str, symptom: Hashable) -> float:
+        """The pause of rule 4 for hidden refusals. Other services may succeed without the login."""
+        doublings = max(self.fruitless[symptom] - FRUITLESS_MAX, 0)
+        return _doubled_pause_s(doublings) if service in self.served else math.inf
 
     def may_be_refused(self, passed: int) -> bool:
         """Whether the first `passed` steps send a password, and could succeed although it is refused."""
@@ -230,6 +253,7 @@ class _Probe:
         """A service that has never failed may not need the login, so its success proves nothing."""
         shared, name = self._login, self._service.name
         session.accepted_by.add(name)
+        shared.served.add(name)
         if name in shared.failing:
             shared.failing.remove(name)
             shared.fruitless.clear()
@@ -245,7 +269,9 @@ class _Probe:
             shared.fruitless[symptom] += 1
         if session.ready_boot >= begun_boot:
             return False
-        pause_s = self._target.login_retry_s if shared.may_be_refused(len(shared.steps)) else _PAUSE_S
+        pause_s = _PAUSE_S
+        if shared.may_be_refused(len(shared.steps)):
+            pause_s = min(shared.fruitless_pause_s(name, symptom), self._target.login_retry_s)
         return shared.fruitless[symptom] < FRUITLESS_MAX or begun_boot >= session.began_boot + pause_s
 
     def _login_page(self, asked: URL, answer: HttpResponse) -> str:
@@ -283,7 +309,7 @@ class _Probe:
         finally:
             shared.lock.release()
         if isinstance(outcome, _Failed) and outcome.pause_s:
-            note = f"; the login is retried every {duration_text(self._pause_s(outcome))}"
+            note = f"; the login is retried after {duration_text(self._pause_s(outcome))}"
             return replace(outcome, reason=replace(outcome.reason, text=with_note(outcome.reason.text, note)))
         return outcome
 
@@ -337,7 +363,8 @@ class _Probe:
             outcome = f"HTTP {answer and answer.status} in {milliseconds(run.elapsed_s())}{keeps}"
             session.facts[f"step.{index + 1}"] = clean(f"{self._request_line(index)}: {outcome}")
         session.ready_boot = self._tools.clock.now().boot
-        shared.outcome = session
+        shared.outcome, shared.refusals = session, 0
+        shared.is_proven = not shared.may_be_refused(len(shared.steps))
         return session
 
     @contextlib.contextmanager
@@ -412,7 +439,7 @@ class _Probe:
         return is_shown and answer.status not in SERVER_ERRORS and not _requires(step.expect, "body")
 
     def _pause_after(self, index: int, reason: Failure, answer: HttpResponse | None) -> float:
-        """How long to wait after this failure of a step: 0 unless it may count towards a lockout."""
+        """Record this failure of a step, and return the pause: 0 unless it may count towards a lockout."""
         status = answer.status if answer else 0
         if reason.kind not in _ANSWERED or reason.basis is not Basis.CONTENT or status in SERVER_ERRORS:
             return 0.0
@@ -423,7 +450,7 @@ class _Probe:
             seconds = answer.headers.get("retry-after")
             return max(float(seconds), 1.0) if re.fullmatch("[0-9]{1,6}", seconds) else _PAUSE_S
         is_unread = answer and status in _NO_LOGIN_THERE and not (answer.request.hops or was_sent_before)
-        return 0.0 if is_unread else math.inf
+        return 0.0 if is_unread else self._login.count_refusal()
 
     def _failed(self, index: int, reason: Failure) -> _Failed:
         """The text is masked here, because other services show it too, and do not know these secrets."""
@@ -478,6 +505,10 @@ class _Probe:
         shown = urlsplit(without_secrets(f"{parts.scheme}://host{parts.path}", hidden)).path or "/"
         host = "" if parts.hostname == self._target.hostname() else parts.hostname or ""
         return clean(mask_secrets(host + shown, self._run.secrets), _PLACE_MAX)
+
+
+def _doubled_pause_s(doublings: int) -> float:
+    return _PAUSE_S * 2.0 ** min(doublings, _DOUBLINGS_MAX)
 
 
 def _step_target(step: Step, service: HttpTarget) -> HttpTarget:
