@@ -124,7 +124,7 @@ def test_a_majority_confirms_each_outage(site: Site) -> None:
     assert (cluster.verdict("a", "shop"), site.pager.received) == ("up", [])
     paths["b"].status = 502
     _, text = site.page(1, time.time())
-    assert re.search(r"(?s)2/3 peers.*\ba\W+down.*503.*\bb\W+down.*502.*\bc\W+up", text), text
+    assert re.search(r"(?s)503\) 1/3 peers.*\ba\W+down.*503.*\bb\W+down.*502.*\bc\W+up", text), text
     paths["a"].status = paths["b"].status = 200
     site.assert_all_closed(1)
 

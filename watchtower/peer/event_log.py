@@ -6,7 +6,6 @@ Only the alerter logs incidents, so that each line appears once in the logs of a
 from __future__ import annotations
 
 import logging
-from collections import Counter
 from collections.abc import Iterator
 
 from watchtower.core.alerting.incidents import Ending
@@ -14,6 +13,7 @@ from watchtower.core.changes import written
 from watchtower.core.formatting import span, utc
 from watchtower.core.model import DRILL_PREFIX, Incident, MuteReason, Opinion, PeerRow, State, finding_of
 from watchtower.core.records.revisions import RevisionStage
+from watchtower.notify.messages import wording
 
 log = logging.getLogger(__name__)
 
@@ -86,12 +86,11 @@ def _status(incident: Incident) -> tuple[str, bool, str]:
 
 
 def _cause(incident: Incident) -> str:
-    """The most common error among the failing votes, and their number."""
-    failing = [one.text for one in incident.evidence if one.opinion in (Opinion.DOWN, Opinion.DEGRADED)]
-    if not failing:
+    """The most common error among the failing votes, and how many peers saw it."""
+    evidence = incident.evidence
+    if not any(one.opinion in (Opinion.DOWN, Opinion.DEGRADED) for one in evidence):
         return incident.reason
-    text = Counter(failing).most_common(1)[0][0]
-    return f"{text or incident.reason} ({len(failing)}/{len(incident.evidence)} peers)"
+    return f"{wording.cause(evidence) or incident.reason} ({wording.score(evidence)})"
 
 
 def _end(incident: Incident, subject: str, *, is_drill: bool) -> str:

@@ -62,6 +62,8 @@ def lines(caplog: pytest.LogCaptureFixture, before: State, after: State, me: str
         (None, SHOP, ["opened: shop down, HTTP 503 (3/3 peers)"]),
         (None, replace(SHOP, evidence=(), service="sync", reason="no ping for 41 s"),
          ["opened: sync down, no ping for 41 s"]),
+        (None, replace(SHOP, evidence=(replace(SEEN[0], text="connection refused"), *SEEN[1:])),
+         ["opened: shop down, HTTP 503 (2/3 peers)"]),
         (None, replace(SHOP, muted=SILENCED),
          ["opened: shop down, HTTP 503 (3/3 peers)", "muted: silenced by jane until 17:06 UTC"]),
         (None, replace(SHOP, evidence=(), service="drill/chat", reason="fire drill started by jane"),

@@ -282,7 +282,7 @@ def _alert(context: _Context, opening: _Opening) -> Message:
         title += f" ({short_cause})"
     failed_probes = wording.failed_probes(notice.evidence)
     is_counted = failed_probes and (context.is_intermittent or opening.evidence)
-    score = failed_probes if is_counted else wording.score(notice.evidence)
+    score = failed_probes if is_counted else wording.score(notice.evidence, news)
     subject_parts = [title, score + unconfirmed]
     sentences = (
         opening.remark,

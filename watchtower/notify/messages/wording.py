@@ -71,6 +71,13 @@ NAME_MAX: Final = 60
 CAUSE_MAX: Final = 48
 EVIDENCE_MAX: Final = 9
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
+_MEASURED: Final = re.compile(
+    r"""(?P<code>\b(?:HTTP|SMTP|status|code|error)\ \d+)  # a number that names the error
+    | \b(?:[0-9a-f]{0,4}:){2,7}[0-9a-f]{1,4}\b  # an IPv6 address
+    | \b\d[\d.,]*(?:\ (?:ms|s|min|h|hours?|days?|bytes?|[kKMGT]i?B)\b)?""",
+    re.VERBOSE,
+)
+"""What differs between peers that see the same error: numbers with their units, and addresses."""
 
 _ENDS_LINK: Final = re.compile(r'[\s<>"|]')
 NAMED_MAX: Final = 10
@@ -236,15 +243,24 @@ def cause(evidence: tuple[Evidence, ...]) -> str:
     """The error that most of the failing peers saw. The first one wins a tie."""
     finding = finding_of(evidence)
     failing = (item for item in evidence if item.opinion in _FAILING and (item.finding or "") == finding)
-    texts = [item.meaning.last_failure if item.meaning.is_last else item.text for item in failing]
+    texts = [_error_text(item) for item in failing]
     if len(set(texts)) == 1:  # This is the fast path for nearly all rows of a large digest.
         return clean(texts[0], LINE_MAX)
     texts = [clean(text, LINE_MAX) for text in texts]
-    counts = Counter(short_reason(text) for text in texts if text)
+    counts = Counter(_error_key(text) for text in texts if text)
     if not counts:
         return ""
     most_common, _ = counts.most_common(1)[0]
-    return next(text for text in texts if short_reason(text) == most_common)
+    return next(text for text in texts if _error_key(text) == most_common)
+
+
+def _error_text(vote: Evidence) -> str:
+    return vote.meaning.last_failure if vote.meaning.is_last else vote.text
+
+
+def _error_key(text: str) -> str:
+    """Equal for texts of the same error, such as `answered in 2.31 s` and `answered in 950 ms`."""
+    return short_reason(_MEASURED.sub(lambda found: found["code"] or "#", clean(text, LINE_MAX)))
 
 
 def cause_or_reason(subject: str, evidence: tuple[Evidence, ...], reason: str, meaning: Meaning) -> str:
@@ -274,10 +290,15 @@ def short_reason(text: str) -> str:
     return clean(text, CAUSE_MAX)
 
 
-def score(evidence: tuple[Evidence, ...]) -> str:
-    """The share of peers that see a failure, such as `2/3 peers`."""
-    failing = sum(item.opinion in _FAILING for item in evidence)
-    return f"{failing}/{len(evidence)} peers" if evidence else ""
+def score(evidence: tuple[Evidence, ...], news: tuple[Evidence, ...] = ()) -> str:
+    """The share of peers that saw the `cause` of the `news`, or else of all votes, such as `2/3 peers`."""
+    news = news or evidence
+    failing = [item for item in evidence if item.opinion in _FAILING]
+    if finding_of(news) == Finding.STANDBY_DOWN:  # the subject line names that in place of an error
+        failing = [item for item in failing if item.finding == Finding.STANDBY_DOWN]
+    elif key := _error_key(cause(news)):
+        failing = [item for item in failing if _error_key(_error_text(item)) == key]
+    return f"{len(failing)}/{len(evidence)} peers" if evidence else ""
 
 
 def failed_probes(evidence: tuple[Evidence, ...]) -> str:

@@ -82,7 +82,7 @@ def test_a_late_vote_does_not_make_an_outage_a_risk(tmp_path: Path) -> None:
     for peer in "bc":
         made.vote(peer, "redis", Opinion.DOWN, "refused")
     made.open("redis", 1)
-    assert _alert(made).subject == "[DOWN] redis (refused) 3/3 peers - prod"
+    assert _alert(made).subject == "[DOWN] redis (refused) 2/3 peers - prod"
     assert not _exposed(made)
 
 
