@@ -103,8 +103,8 @@ def test_a_refused_recovery_makes_way_for_the_next_outage(
 @BOTH
 def test_a_refused_alert_does_not_hold_up_a_newer_one_for_ever(bench: Bench, ending: Ending) -> None:
     item, state = attempt(bench, ending), bench.book.state
-    worse = replace(item, id="worse", order=item.order + 1, kind=NoticeKind.WORSENED, attempts=(), failures=0)
-    behind = replace(state, notifications=state.notifications | {"worse": worse})
+    newer = replace(item, id="newer", order=item.order + 1, kind=NoticeKind.REMINDER, attempts=(), failures=0)
+    behind = replace(state, notifications=state.notifications | {"newer": newer})
     tired = replace(item, failures=delivery.FAILURES_MAX)
     found = [delivery.is_in_the_way(*pair) for pair in ((behind, item), (state, tired), (behind, tired))]
     assert found == [False, False, True]

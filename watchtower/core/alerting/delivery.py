@@ -10,6 +10,7 @@ It is used by `decide` (who sends, what falls back), by the dispatcher (when) an
     rejected              after BACKOFF_S, or the channel's Retry-After if that is longer
     ambiguous             after BACKOFF_S; after LATE_MAX possible copies, after LATE_BACKOFF_S
 
+A worse alert in the lane starts the backoff afresh, or takes the place of the message (worse_alerts.py).
 The limits and breakers of the channel add to that, and digest_waits.py before the first attempt. A channel
 with a permanent error and a fallback is tried only every TROUBLED_RETRY_S. The fallback gets a copy
 (`_fallback_reason`), and the original stays.
@@ -30,7 +31,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core import indexes
-from watchtower.core.alerting import queue
+from watchtower.core.alerting import queue, worse_alerts
 from watchtower.core.formatting import clean
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, can_split, is_part, lanes
@@ -70,6 +71,7 @@ BLOCKED_RECHECK_S: Final = 1.0
 """How soon to check again while the breakers of all peers are open."""
 FAILURES_MAX: Final = 8
 """A message is given up after this many permanent rejections, if the channel accepts others."""
+WORSE_WAITS: Final = "a worse alert waits behind it"
 BECAUSE_MAX: Final = 200
 FALLBACK_AFTER_S: Final = {Severity.CRITICAL: 55.0, Severity.WARNING: 300.0, Severity.INFO: 300.0}
 """The deadlines leave the fallback a few seconds to deliver a critical alert within a minute."""
@@ -111,6 +113,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     them. `is_near_limit`: a storm is using up its hourly limit. `urgent`: its `urgent_messages`, while
     it is slowed. `waits`: its `digest_waits.until_walls`, which only senders and the API fill in.
     `fallback_waits`: a copy for its fallback may have such a wait. `fallback_wakes`: it would wake somebody.
+    `worse_walls`: see `worse_alerts.queued_walls`.
     """
 
     name: str
@@ -134,6 +137,7 @@ class ChannelState(Struct, frozen=True, kw_only=True):
     waits: dict[str, float] = {}
     fallback_waits: bool = False
     fallback_wakes: bool = False
+    worse_walls: dict[str, float] = {}
 
     def opens_wall(self, now_wall: float) -> float:
         """When the next message can be sent; not before `now_wall`."""
@@ -143,7 +147,8 @@ class ChannelState(Struct, frozen=True, kw_only=True):
 def next_attempt(item: Notification, channel: ChannelState, now_wall: float) -> NextAttempt:
     """The next attempt for an unfinished, dead or digested notification. The longest delay decides."""
     peer = _next_sender(item, channel)
-    delays = (_backoff(item, peer, now_wall), *_channel_delays(item, channel))
+    worse_wall = zero_if_future(channel.worse_walls.get(item.id, 0.0), now_wall)
+    delays = (_backoff(item, peer, now_wall, worse_wall), *_channel_delays(item, channel))
     longest = max(delays, key=lambda delay: delay.at_wall)
     why = _fallback_reason(item, channel, longest, now_wall)
     if why:
@@ -219,8 +224,12 @@ def _latest_attempts(item: Notification, condition: Callable[[Attempt], bool]) -
 # Backoff and limits
 
 
-def _backoff(item: Notification, peer: str, now_wall: float) -> Delay:
-    """The item's backoff. If nothing was sent, a peer that has not tried yet does not wait."""
+def _backoff(item: Notification, peer: str, now_wall: float, worse_wall: float) -> Delay:
+    """The item's backoff. If nothing was sent, a peer that has not tried yet does not wait.
+
+    If a worse alert has waited behind it since `worse_wall`, only the failures after that count. That is the
+    backoff which the alert would have had by itself.
+    """
     if not item.failures:
         return Delay(min(item.created_wall, now_wall), "first attempt")
     # A time in the future would delay the retry until then.
@@ -229,16 +238,19 @@ def _backoff(item: Notification, peer: str, now_wall: float) -> Delay:
     if unsent and all(attempt.peer != peer for attempt in unsent):
         return Delay(settled_wall, f"peer {unsent[-1].peer} could not reach the channel")
     copy_count = copies(item)
-    if copy_count >= LATE_MAX:
+    if copy_count >= LATE_MAX and not worse_wall:
         late_s = LATE_BACKOFF_S[min(copy_count - LATE_MAX, len(LATE_BACKOFF_S) - 1)]
         return Delay(
             settled_wall + late_s, f"{copy_count} copies may have been delivered, none was confirmed"
         )
-    backoff_s = BACKOFF_S[min(_rounds(item, unsent), len(BACKOFF_S)) - 1]
+    rounds = _rounds(item, unsent)
+    if worse_wall:
+        rounds = min(rounds, sum(attempt.at_wall >= worse_wall for attempt in item.attempts))
+    backoff_s = BACKOFF_S[min(rounds, len(BACKOFF_S)) - 1] if rounds else 0.0
     asked_s = min(item.retry_after_s, RETRY_AFTER_MAX_S)
     if asked_s > backoff_s:
         return Delay(settled_wall + asked_s, "the channel asked to wait")
-    return Delay(settled_wall + backoff_s, f"attempt {item.failures} failed")
+    return Delay(settled_wall + backoff_s, f"attempt {item.failures} failed" if rounds else WORSE_WAITS)
 
 
 def _rounds(item: Notification, unsent: list[Attempt]) -> int:
@@ -331,9 +343,14 @@ def is_filtered(item: Notification) -> bool:
 
 
 def is_in_the_way(state: State, item: Notification) -> bool:
-    """True if the item is filtered and blocks a newer alert. Alerts of open incidents are tried longer."""
+    """True if the item is filtered and blocks a newer alert.
+
+    Alerts of open incidents are tried longer, unless the newer one is worse.
+    """
     if not is_filtered(item) or can_split(state, item):
         return False
+    if worse_alerts.in_same_lanes(state, item):
+        return True
     parts = outbox.listed_members(state, item) if item.kind is NoticeKind.DIGEST else (item,)
     if item.failures < FAILURES_MAX and any(outbox.is_problem_open(state, part) for part in parts):
         return False
@@ -343,6 +360,20 @@ def is_in_the_way(state: State, item: Notification) -> bool:
         for other in state.notifications.values()
         if item.id not in (other.id, other.digest) and not other.is_held
     )
+
+
+def is_superseded_by_worse(state: State, item: Notification) -> bool:
+    """True if the item has probably arrived, and further copies would only delay a worse alert.
+
+    A single alert gives way after one copy, because the worse one says what holds now. A recovery, or the
+    other members of a digest, would be lost if the channel did hang, so those get LATE_MAX copies.
+    """
+    if not item.attempts or item.attempts[-1].outcome is not Outcome.AMBIGUOUS:
+        return False
+    if copies(item) >= LATE_MAX:
+        return bool(worse_alerts.behind(state, item))
+    is_replaceable = item.kind.is_alert and not item.attempts[-1].cause.is_bad_gateway
+    return is_replaceable and bool(worse_alerts.in_same_lanes(state, item))
 
 
 def copies(item: Notification) -> int:
@@ -495,6 +526,7 @@ def channel_states(
         name: oncall.fallback_of(name, settings, state.swaps, now_wall) for name in settings.channels
     }
     copied = _copied_to_fallback(state, settings, fallbacks)
+    worse_walls = worse_alerts.queued_walls(state)
     by_name = {}
     for name in dict.fromkeys((*settings.channels, *(item.channel for item in items))):
         channel = settings.channels.get(name)
@@ -515,6 +547,7 @@ def channel_states(
             fallback_waits=bool(fallback and fallback.traits.is_for_people),
             fallback_wakes=fallback is not None and fallback.traits.wakes_on_call,
             stuck=stuck,
+            worse_walls=worse_walls,
             dead=dead,
             elsewhere=frozenset(copied.get(name, ())),
         )

@@ -31,9 +31,10 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import digest_waits, muting, queue
+from watchtower.core.alerting import digest_waits, muting, queue, worse_alerts
 from watchtower.core.alerting.delivery import (
     LATE_MAX,
+    WORSE_WAITS,
     ChannelState,
     channel_state,
     copies,
@@ -41,6 +42,7 @@ from watchtower.core.alerting.delivery import (
     is_hopeless,
     is_in_the_way,
     is_last_copy,
+    is_superseded_by_worse,
     next_attempt,
     urgent_messages,
 )
@@ -498,6 +500,8 @@ def _ending_without_request(  # noqa: PLR0911 - the first rule that applies deci
     # Even what is resolved or muted is searched for first, so that the recovery knows whether it has arrived.
     awaits_search = may_have_arrived and found is None and is_configured
     why_unwanted = muting.unwanted(state, settings, item, now.wall)
+    if not why_unwanted and is_superseded_by_worse(state, item):
+        why_unwanted = WORSE_WAITS
     if why_unwanted and not awaits_search:
         outcome = Outcome.SUPERSEDED if may_have_arrived else Outcome.NOT_SENT
         return Ending(outcome=outcome, detail=why_unwanted)
@@ -603,7 +607,7 @@ def outcome_of(item: Notification, ending: Ending, *, is_last: bool) -> Outcome:
 
 def _is_moot(item: Notification, state: State, settings: Settings, now: Instant) -> bool:
     """True if the item waits for a repeat that is no longer wanted. It must not block its lane."""
-    if is_in_the_way(state, item):
+    if is_in_the_way(state, item) or is_superseded_by_worse(state, item):
         return True
     return copies(item) >= LATE_MAX and bool(muting.unwanted(state, settings, item, now.wall))
 
@@ -647,6 +651,7 @@ class Timers:
         self._state = State()
         self._urgent: dict[str, frozenset[str]] = {}
         """Caches `urgent_messages` by channel, because digests can have thousands of members."""
+        self._worse_walls: dict[str, float] = {}
         self.queued: list[Notification] = []
         """The unfinished messages of the state that was observed last."""
 
@@ -655,6 +660,7 @@ class Timers:
         if state.notifications is not self._state.notifications:
             self._state, self._urgent = state, {}
             self.queued = state.queued()
+            self._worse_walls = worse_alerts.queued_walls(state) if self.queued else {}
         known = self._seen
         self._seen = {}
         for item in self.queued:
@@ -707,7 +713,8 @@ class Timers:
         if channel.slowed and name not in self._urgent:
             self._urgent[name] = urgent_messages(self._state, name)
         waits = digest_waits.until_walls(self._state, settings, name, now.wall)
-        return replace(channel, urgent=self._urgent.get(name, frozenset()), waits=waits)
+        urgent = self._urgent.get(name, frozenset())
+        return replace(channel, urgent=urgent, waits=waits, worse_walls=self._worse_walls)
 
     def due_boot(
         self, item: Notification, channel: ChannelState, now: Instant, *, is_moot: bool = False
