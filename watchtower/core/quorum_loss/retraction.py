@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from watchtower.core import indexes
 from watchtower.core.commands import Retract
 from watchtower.core.ledger import outbox
-from watchtower.core.ledger.pagers import is_shared
+from watchtower.core.ledger.pagers import is_shared, written_key
 from watchtower.core.model import (
     Arrival,
     Attempt,
@@ -66,12 +66,23 @@ def pending(
         for id_ in alert.replaces
         if (item := state.notifications.get(id_)) is None
         or (item.service not in stranded and outbox.can_retract(state, item))
+        if item is None or not _is_on_other_page(state, item, alert)
     }
 
 
+def _is_on_other_page(state: State, item: Notification, alert: UnconfirmedAlert) -> bool:
+    """True if a digest has taken the ledger's alert to another page than the one that the record closes.
+
+    That happens if the message in flight is refused, and then split or combined with others. Only the ledger
+    can close the new page, and it would not after a retraction.
+    """
+    return item.stage is Stage.DIGESTED and written_key(state, item) not in ("", alert.key)
+
+
 def without_settled_ids(state: State, alert: UnconfirmedAlert) -> UnconfirmedAlert:
-    """The alert without the ids that the ledger has retracted, pruned, or sent after their recovery."""
-    items = filter(None, map(state.notifications.get, alert.replaces))
+    """The alert without the ids that were retracted, pruned, or sent later or to another page."""
+    known = filter(None, map(state.notifications.get, alert.replaces))
+    items = (item for item in known if not _is_on_other_page(state, item, alert))
     ended_wall = alert.at_wall if alert.may_cross and not alert.subjects else math.inf
     left = (item.id for item in items if not (item.is_retracted or _has_left_since(state, item, ended_wall)))
     return replace(alert, replaces=tuple(left))

@@ -41,6 +41,16 @@ def test_an_alert_is_retracted_once_and_not_in_flight(state: State, expected: Re
     assert retraction.command(state, [ENDED], instant(0)) == expected
 
 
+@pytest.mark.parametrize(("page", "replaces"), [("digest-whole", ("n",)), ("digest-half", ())])
+def test_an_alert_that_has_moved_to_another_page_is_left_to_the_ledger(
+    page: str, replaces: tuple[str, ...]
+) -> None:
+    """The digest was being sent when the peer was cut off. It was then refused, and sent in parts."""
+    state, closed = ledger(*in_digest(item(notice=facts(page=page)))), replace(ENDED, key="digest-whole")
+    assert tuple(retraction.pending(state, [closed])) == replaces
+    assert retraction.without_settled_ids(state, closed).replaces == replaces
+
+
 def test_an_incident_ends_with_its_latest_recovery() -> None:
     alerts = [ENDED, replace(ENDED, replaces=("o",), at_wall=90)]
     assert retraction.replaced(alerts) == {"n", "o"}
