@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -25,7 +25,6 @@ def with_details(step: StepContext, message: Outgoing, alerts: Iterable[Unconfir
     subjects = dict.fromkeys(subject for subject in message.subjects if subject not in skipped)
     keys = {step.group(subject, channel) for subject in subjects}
     key = keys.pop() if len(keys) == 1 else ""
-    rest = [subject for subject in step.unmuted() if step.group(subject, channel) == key] if key else []
     ledger = step.context.state
     return replace(
         _with_warnings(step, message, subjects),
@@ -35,9 +34,29 @@ def with_details(step: StepContext, message: Outgoing, alerts: Iterable[Unconfir
         unprobed=unprobed(step.context, step.turns) if message.content is Content.NO_MAJORITY else (),
         thread=_thread(step, message, alerts),
         group=key,
-        rest=tuple(described(step, subject) for subject in rest if subject not in subjects),
+        rest=tuple(_rest(step, channel, key, subjects)) if key else (),
         obstacles=step.turns.obstacles(step.status, step.own, step.boot),
     )
+
+
+def _rest(step: StepContext, channel: str, key: str, subjects: Container[str]) -> Iterator[Incident]:
+    """The other outages of the group. Alertmanager's JSON resolves a group in which nothing is left to fire.
+
+    The ledger's outages count too, because this peer may not probe their services.
+    """
+
+    def is_other_member(subject: str) -> bool:
+        return subject not in subjects and step.group(subject, channel) == key
+
+    yield from (described(step, subject) for subject in filter(is_other_member, step.unmuted()))
+    opened = step.context.state.open_incident if step.status.has_quorum else step.incidents.opened
+    alerted = dict.fromkeys(items[0].service for name, _, items in step.ledger.unended() if name == channel)
+    for subject in alerted:
+        if subject in step.own.down or is_posted(subject) or not is_other_member(subject):
+            continue
+        incident = opened(subject)
+        if incident and incident.level is Level.DOWN and incident.muted is None:
+            yield incident
 
 
 def _with_warnings(step: StepContext, message: Outgoing, subjects: Iterable[str]) -> Outgoing:

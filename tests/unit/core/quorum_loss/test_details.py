@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from support.core.builders import WALL, service
-from support.core.lone_peer import WEB, WELL, config
+from support.core.lone_peer import ALONE, WEB, WELL, config
 from support.core.lone_steps import DISK, WARNING, Steps
 from support.core.loss_steps import Scene
 from support.core.records import facts, incident, item, ledger, problem, record
@@ -17,6 +17,8 @@ from watchtower.core.model import (
     Acknowledgement,
     Course,
     Level,
+    Muted,
+    MuteReason,
     NoticeKind,
     Opinion,
     Severity,
@@ -29,7 +31,7 @@ from watchtower.core.phrases import EXPIRED, GONE, PAUSED, meaning_of
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.details import described, with_details
 from watchtower.core.settings import CLUSTER_SUBJECT
-from watchtower.core.status import Content, Outgoing, PeerState, UnconfirmedAlert
+from watchtower.core.status import ClusterStatus, Content, Outgoing, PeerState, UnconfirmedAlert
 from watchtower.core.verdicts.prometheus import RESOLVED
 
 ALERTED = ledger(item(created_wall=50))
@@ -136,6 +138,27 @@ def test_the_rest_of_a_shared_group(subjects: tuple[str, ...], group: str, rest:
     step = replace(step, keys={("web", "chat"): "shop", ("db", "chat"): "shop", ("wan", "chat"): "net"})
     message = detailed(step, Content.DOWN, record(subjects=subjects))
     assert (message.group, [one.service for one in message.rest]) == (group, rest)
+
+
+@pytest.mark.parametrize(
+    ("status", "up", "fields", "rest"),
+    [
+        (WELL, (), {}, ["db"]),
+        (WELL, ("db",), {}, ["db"]),
+        (WELL, (), {"muted": Muted(why=MuteReason.SILENCED, text="silenced")}, []),
+        (WELL, (), {"closed_wall": 20}, []),
+        (ALONE, (), {}, ["db"]),
+        (ALONE, ("db",), {}, []),
+    ],
+)
+def test_the_rest_has_the_outages_that_only_other_peers_see(
+    status: ClusterStatus, up: tuple[str, ...], fields: dict[str, Any], rest: list[str]
+) -> None:
+    """Without them, a summary in Alertmanager's JSON would resolve their group."""
+    state = replace(ledger(item(service="db")), incidents={1: incident(service="db", **fields)})
+    step = Steps(state, config(WEB, service("db"))).at(100, status=status, up=frozenset(up))
+    step = replace(step, keys={("web", "chat"): "shop", ("db", "chat"): "shop"})
+    assert [one.service for one in detailed(step, Content.MISSED, record()).rest] == rest
 
 
 @pytest.mark.parametrize(
