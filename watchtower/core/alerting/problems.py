@@ -160,7 +160,11 @@ def conditions(context: Context, subject: str, level: Level, course: Course) -> 
     down_walls = (
         quorum.counts_from_wall(vote, ended_wall, evaluate.probed_within_s(service)) for vote in down
     )
-    if any(context.now.wall - wall >= service.confirm.partial_after_s for wall in down_walls):
+    # The evidence also shows votes under another configuration, which the verdict may have left out.
+    held = context.view.held_verdicts.get(subject)
+    is_left_out = held is not None and held.verdict.counts.get(Opinion.DOWN) == 0
+    has_lasted = any(context.now.wall - wall >= service.confirm.partial_after_s for wall in down_walls)
+    if has_lasted and not is_left_out:
         failing.add(DOWN_FOR_SOME)
     return frozenset(failing)
 

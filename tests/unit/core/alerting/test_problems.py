@@ -84,6 +84,18 @@ def test_a_warning_hides_no_outage_that_one_peer_sees() -> None:
     assert day.last().subject.startswith("[CHANGED] shop DEGRADED (HTTP 503)")
 
 
+@pytest.mark.parametrize(("status", "expected"), [("up", []), ("cert", ["firing"])])
+def test_one_vote_under_another_file_is_no_news_with_or_without_a_warning(
+    status: str, expected: list[str]
+) -> None:
+    day = Day()
+    day.be(status, 5)
+    day.book.report("c", config_hash="another")
+    day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=WALL + 5)}}
+    day.until(15 + day.settings.services["shop"].confirm.partial_after_s)
+    assert [message.kind for message in day.messages("chat") if message.service == "shop"] == expected
+
+
 def test_an_outage_during_a_partial_one_leaves_that() -> None:
     day = Day()
     day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=WALL)}}
