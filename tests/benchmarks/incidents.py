@@ -60,7 +60,7 @@ def measure(folder: Path, incidents: int, services: int) -> bool:
             folder,
             services=lines,
             notify=f"hook: {{url: 'json://127.0.0.1:{sink.port}/', rate: {{every: 0s, hour: 10000}}}}",
-            extra="probe: {workers: 0}\nalerting: {flap: {high: 100%, low: 99%}}",
+            extra="probe: {workers: 0}\nalerting: {flap: {high: 100%}}",
         )
         cluster.program = FAILING
         began = time.monotonic()

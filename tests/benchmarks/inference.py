@@ -62,7 +62,7 @@ def main(arguments: list[str]) -> int:
             Path(folder),
             services="\n".join([*lines, f"canary: {{url: '{canary.url}', interval: 1s}}"]),
             notify=f"hook: json://127.0.0.1:{sink.port}/",
-            extra="alerting: {flap: {high: 100%, window: 60}}",
+            extra="alerting: {flap: {high: 100%}}",
             names=("a",),
         )
         store(spans, cluster)

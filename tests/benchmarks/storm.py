@@ -37,7 +37,7 @@ SERVICES_MAX = 10_000
 """In one file of the baseline, with the canaries."""
 PORTS = 50
 CANARIES = 24
-"""They fail in turn, because a single one would be muted as flapping."""
+"""They fail in turn, because a single one would count as flapping."""
 CANARY_EVERY_S = 4.3
 USUAL_SAMPLES = 9
 AFTER_CHANGE_S = 12.0

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import threading
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -132,7 +133,7 @@ def test_an_upgrade_during_outages_that_began_in_a_warning(shop: Shop) -> None:
 
 
 def test_an_upgrade_during_a_flapping_outage(shop: Shop) -> None:
-    """The site keeps failing throughout the upgrade. The only further message is its recovery."""
+    """The site keeps failing throughout the upgrade. Nobody is paged again, and a webhook gets each outage."""
     with shop.flapping("shop"):
         shop.wait_told("shop", "flapping")
         wait_for(lambda: "FLAPPING" in "".join(shop.pager.open_pages()), 60, "the page about the flapping")
@@ -140,11 +141,12 @@ def test_an_upgrade_during_a_flapping_outage(shop: Shop) -> None:
         shop.upgrade()
         for level in ("down", "up", "down"):
             wait_for(lambda level=level: shop.cluster.verdict("a", "shop") == level, 60, f"shop is {level}")
-        assert shop.told("shop") == before
         assert shop.paged() == ["shop"]
 
     shop.wait_told("shop", "resolved")
     wait_for(lambda: not shop.pager.open_pages(), 60, "no page is open")
     shop.cluster.pass_checkpoint()
-    assert shop.told("shop") == [*before, "resolved"]
+    since = shop.told("shop")[len(before) :]
+    assert since[-3:] == ["resolved", "firing", "resolved"]
+    assert all(one != following for one, following in pairwise(since))
     assert shop.pager.rings() == rings

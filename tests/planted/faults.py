@@ -19,6 +19,7 @@ from watchtower.cluster.raft.guard import GuardTransport, Quarantine, term_at
 from watchtower.core import commands as c
 from watchtower.core import decide as deciding
 from watchtower.core.alerting import (
+    announce,
     digest_waits,
     holds,
     incidents,
@@ -28,6 +29,7 @@ from watchtower.core.alerting import (
     routing,
 )
 from watchtower.core.alerting import flapping as flap_detection
+from watchtower.core.alerting.context import notifications_of
 from watchtower.core.commands import Answer, ClaimLease, Release
 from watchtower.core.ledger import acknowledgements, decisions, outbox, pagers, peers, pruning, state_machine
 from watchtower.core.model import (
@@ -759,29 +761,31 @@ def _(patch):
     """Once people know that a warning comes and goes, nothing more is sent, whatever its severity."""
 
     def mute(context, incident):
-        is_known = incident.course and flap_detection.is_flapping_announced(context, incident)
-        return Muted(why=MuteReason.FLAPPING, text="flapping") if is_known else None
+        items = notifications_of(context, incident)
+        if any(item.kind is NoticeKind.FLAPPING for item in items):
+            return Muted(why=MuteReason.FLAPPING, text="flapping")
+        return mute_reason(context, incident)
 
-    patch(flap_detection, "flapping_mute", mute)
+    mute_reason = announce.mute_reason
+    patch(announce, "mute_reason", mute)
 
 
 @fault("outage-never-eases", PlanFile("outage-ends-in-warning"))
 def _(patch):
     """An outage that leaves a warning stays open."""
-    wait_s = problems._wait_s
-    patch(problems, "_wait_s", lambda *args: wait_s(*args) if args[-1].level is Level.UP else 1e6)
+    patch(problems, "_wait_for_warning_s", lambda *args: 0.0 if args[-1].level is Level.UP else 1e6)
 
 
 @fault("outage-eases-at-once", PlanFile("overload-ends-acknowledgement"))
 def _(patch):
     """A few slow answers end an outage, and its acknowledgement."""
-    patch(problems, "_wait_s", lambda *_: 0.0)
+    patch(problems, "_wait_for_warning_s", lambda *_: 0.0)
 
 
 @fault("never-flaps", PlanFile("recovers-again-and-again"))
 def _(patch):
     """Each failure of a service that keeps failing has its own page."""
-    patch(problems, "_keeps_failing", lambda *_: False)
+    patch(problems, "_may_flap", lambda *_: False)
 
 
 @fault("each-of-many-pages", PlanFile("each-of-many-pages"))
@@ -804,5 +808,5 @@ def _(patch):
 
 @fault("flapping-never-ends", PlanFile("flapping-ends"))
 def _(patch):
-    """The recovery of a flapping service waits far longer than its gaps call for."""
-    patch(problems, "flapping_wait_s", lambda *_: problems.WAIT_MAX_S)
+    """The recovery of a flapping service waits far longer than its first wait."""
+    patch(flap_detection, "first_wait_s", lambda *_: flap_detection.WAIT_MAX_S)

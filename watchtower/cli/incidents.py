@@ -278,7 +278,7 @@ def _state_lines(incident: dict[str, Any], listed: ListedIncident) -> list[str]:
     if not lines and incident["open"]:
         lines.append(f"not acknowledged; to do so: watchtower ack {incident['number']}")
     if listed.end_due or listed.flapping:
-        lines.append(listed.end_due or f"flapping: {urgency.flapping_text(listed)}")
+        lines.append(listed.end_due or f"flapping: {urgency.FLAPPING_TEXT}")
     if listed.unnotified:
         lines.append(listed.unnotified_text)
     return [*_outage_lines(listed), *lines]

@@ -24,9 +24,7 @@ from watchtower.core.schema import label_matchers
 from watchtower.core.schema.label_matchers import NoMatcher
 from watchtower.core.settings import (
     DEFAULT_INTERVAL_S,
-    FLAP_SHARE,
     PEER_PREFIX,
-    Flap,
 )
 from watchtower.core.values import (
     parse_duration,
@@ -57,7 +55,6 @@ def check_references(content: Mapping[str, Any], faults: Faults) -> None:
     _check_routes(content, known, faults)
     _check_maintenance(content, known, faults)
     _check_inhibitions(content, known, faults)
-    _check_flap(content, faults)
     _check_rotations(content, faults)
     _check_mentions(content, faults)
     _check_fallbacks(content, faults)
@@ -405,18 +402,6 @@ def _check_pause(window: Mapping[str, Any], path: KeyPath, faults: Faults) -> No
         what = f"the window recurs every {duration_text(pause_s)} or sooner, before it has ended"
         fix = "shorten it; to turn off the alerts of a service, use `alert: []`"
         faults.at((*path, "for"), InvalidValue(what, fix))
-
-
-def _check_flap(content: Mapping[str, Any], faults: Faults) -> None:
-    """`low` is below `high`."""
-    flap = _mapping(content, "alerting", "flap")
-    default = Flap()
-    high = _read(flap["high"], FLAP_SHARE.convert) if "high" in flap else default.high
-    low = _read(flap["low"], FLAP_SHARE.convert) if "low" in flap else default.low
-    if high and low and low >= high:
-        key = "low" if "low" in flap else "high"
-        what = "`low` must be below `high`, or flapping would end before it begins"
-        faults.at(("alerting", "flap", key), InvalidValue(what, "as in `high: 50%` and `low: 25%`"))
 
 
 def _read(value: object, read: Callable[[str], T]) -> T | None:

@@ -26,6 +26,7 @@ from watchtower.core.model import (
     NoticeKind,
     Opinion,
     Outcome,
+    ProblemEnd,
     Reading,
     Severity,
     Signal,
@@ -254,6 +255,7 @@ class OutageEnd(Struct, frozen=True, kw_only=True):
     notice: Notice | None = None
     unsent: tuple[Draft, ...] = ()
     declined: tuple[str, ...] = ()
+    counted: tuple[ProblemEnd, ...] | UnsetType = UNSET
 
 
 class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
@@ -276,13 +278,15 @@ class Shift(Transition, frozen=True, kw_only=True, tag="shift"):
 class Close(Transition, frozen=True, kw_only=True, tag="close"):
     """Close an incident. `notice`, if any, goes to every channel that may have been notified of it.
 
-    The channels in `declined` do not want recovery messages and are left out. The `unsent` alerts are
-    added and cancelled in one step, so that a summary lists the outage and nobody is paged.
+    The channels in `declined` want no recovery or have had it, and are left out. The `unsent` alerts are
+    added and cancelled in one step, so that a summary lists the outage and nobody is paged. `counted` are
+    its problems that count towards flapping.
     """
 
     notice: Notice | None = None
     unsent: tuple[Draft, ...] | UnsetType = UNSET
     declined: tuple[str, ...] | UnsetType = UNSET
+    counted: tuple[ProblemEnd, ...] | UnsetType = UNSET
 
 
 class Enqueue(Struct, frozen=True, kw_only=True, tag="enqueue"):

@@ -22,7 +22,7 @@ from watchtower.core.alerting.assignment import (
 )
 from watchtower.core.alerting.context import Context
 from watchtower.core.alerting.digests import digests
-from watchtower.core.alerting.flapping import flap_window_s
+from watchtower.core.alerting.flapping import WAIT_MAX_S, memory_s
 from watchtower.core.alerting.groups_flushes import flushes
 from watchtower.core.alerting.incidents import orphans, transitions
 from watchtower.core.alerting.missed import missed_summaries
@@ -214,9 +214,10 @@ def _removed_services(context: Context) -> Iterator[Command]:
     turns = len(state.services) // SEARCHED_PER_PASS + 1
     if (context.turn or 0) % turns or not is_config_agreed(state):
         return
-    # A channel has a status only while it fails, but its row is needed for flap detection.
-    channels = {f"{CHANNEL_PREFIX}{name}" for name in context.settings.channels}
-    unjudged = (name for name in filterfalse(known.__contains__, state.services) if name not in channels)
+    # A channel that works has no status, nor has a paused service. Their past problems still count.
+    kept = {f"{CHANNEL_PREFIX}{name}" for name in context.settings.channels}
+    kept.update(name for name in context.settings.paused if state.service(name).ends)
+    unjudged = (name for name in filterfalse(known.__contains__, state.services) if name not in kept)
     names = dict.fromkeys((*unjudged, *state.heartbeats))
     unknown = [name for name in names if not (state.service(name).open or arming.is_needed(context, name))]
     if unknown:
@@ -230,7 +231,7 @@ def _heartbeats(context: Context) -> Iterator[Command]:
 def _ended_alerts(context: Context) -> Iterator[Command]:
     """Delete ended alerts once they no longer count towards flapping, at most once a minute."""
     state = context.state
-    before_wall = context.now.wall - flap_window_s(ALERT_PREFIX, context.settings)
+    before_wall = context.now.wall - WAIT_MAX_S - memory_s(ALERT_PREFIX, context.settings)
     old = [subject for subject, alert in (state.alerts or {}).items() if alert.ends_wall <= before_wall]
     if any(prometheus.has_ended(state, subject, before_wall - 60) for subject in old):
         yield SweepAlerts(epoch=state.lease.epoch, before_wall=before_wall)

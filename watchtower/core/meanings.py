@@ -47,6 +47,8 @@ class StatusCause(StrEnum):
     """The cluster has one peer, none of whose probes works."""
     DIVERGED = "diverged"
     """The ledgers of the peers differ."""
+    SOME_REQUESTS = "some_requests"
+    """A majority of the peers keep seeing separate failures. The detail is the last error."""
     OVERDUE = "overdue"
     """An experiment has not run, as opposed to one that has failed."""
 

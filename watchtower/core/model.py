@@ -61,10 +61,13 @@ UNPROVEN_KEPT: Final = 50
 DRILL_PREFIX: Final = "drill/"
 """A fire drill on the channel `chat` is an incident of the subject `drill/chat`."""
 EVIDENCE_TEXT_MAX: Final = 160
+FAILURE_TEXT_MAX: Final = 60
 OF_THE_PROBE: Final = "probe"
 """The condition that stands for the warnings that a kind of probe gives by itself."""
 DOWN_FOR_SOME: Final = "down"
 """The condition of a warning that stands for a minority of peers which see the service down."""
+SOME_REQUESTS_FAIL: Final = "some"
+"""The condition of a warning that stands for a majority of peers which keep seeing separate failures."""
 COMMAND_VERSION: Final = 24
 
 
@@ -167,12 +170,26 @@ class Result(Struct, frozen=True, kw_only=True, gc=False):
         return str(self.facts.get("finding", ""))
 
 
+class RecentFailures(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """A peer's failed probes that no confirmed outage accounts for (probes/failed_probes.py).
+
+    `count`: the separate failures in the last ten intervals that were not muted, the first at `since_wall`.
+    The rest is about the last failed probe. `is_ongoing`: the first wait has not passed since.
+    """
+
+    count: int = 0
+    since_wall: float = 0.0
+    last_wall: float
+    text: str = ""
+    is_answered: bool = False
+    is_ongoing: bool = False
+
+
 class Vote(Struct, frozen=True, kw_only=True, gc=False):
     """One peer's confirmed opinion with its evidence; `suspect` while a probe may be about to change it.
 
     `conditions`: as in Result. `failed_probes`: if its latest probes have failed and succeeded in turn, how
-    many of how many have failed. `keeps_failing`: it is down, or its latest probe has failed, and that is at
-    least the third failure among those probes.
+    many of how many have failed. `stored_keeps_failing` is only in the votes of earlier releases.
     """
 
     opinion: Opinion
@@ -184,7 +201,8 @@ class Vote(Struct, frozen=True, kw_only=True, gc=False):
     finding: str | UnsetType = UNSET
     conditions: tuple[str, ...] | UnsetType = UNSET
     failed_probes: tuple[int, int] | UnsetType = UNSET
-    keeps_failing: bool | UnsetType = UNSET
+    stored_keeps_failing: bool | UnsetType = field(default=UNSET, name="keeps_failing")
+    recent: RecentFailures | UnsetType = UNSET
     stored_meaning: VoteMeaning | UnsetType | None = field(default=UNSET, name="meaning")
 
     @property
@@ -217,7 +235,7 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     """The status of a service with its reason and vote counts. `level` is None if no rule applies.
 
     `since_wall` is the first failure of any kind. `down_wall` is since when the votes see it down, if any do.
-    `keeps_failing`: a vote says so, and its peer's network does not explain that.
+    `is_by_turns`, `failed_wall`, `fails_some_requests`: see verdicts/some_requests.py.
     `is_internal`: only warnings fail that customers cannot notice (rules/internal_warnings.py).
     `saw_only_login`: it is up, but most probes have ended at a login. `is_reporting`: it is a healthy peer.
     """
@@ -228,7 +246,9 @@ class Verdict(Struct, frozen=True, kw_only=True, gc=False):
     counts: dict[Opinion, int] = {}
     awaits: Awaited | None = None
     down_wall: float = 0.0
-    keeps_failing: bool = False
+    is_by_turns: bool = False
+    failed_wall: float = 0.0
+    fails_some_requests: bool = False
     is_internal: bool = False
     saw_only_login: bool = False
     is_reporting: bool = False
@@ -460,11 +480,20 @@ class Muted(Struct, frozen=True, kw_only=True, gc=False):
         return bool(self.root) and self.why is not MuteReason.HELD
 
 
+class ProblemEnd(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """A problem that somebody was alerted of, and that ended at `at_wall` after a wait of `wait_s`."""
+
+    is_outage: bool = False
+    since_wall: float
+    at_wall: float
+    wait_s: float = 0.0
+
+
 class ServiceRow(Struct, frozen=True, kw_only=True, gc=False):
     """A service in the ledger: the revision of its votes, its latest incident and whether that is open.
 
     `turns`: the times of its latest changes between up and failing. `outages`, `warnings`: the start and end
-    of its latest failures of each kind. All three are for flap detection.
+    of its latest failures of each kind. `ends`: the last two of each kind, for alerting/flapping.py.
     """
 
     rev: int = 0
@@ -473,6 +502,7 @@ class ServiceRow(Struct, frozen=True, kw_only=True, gc=False):
     turns: tuple[float, ...] = ()
     outages: tuple[tuple[float, float], ...] | UnsetType = UNSET
     warnings: tuple[tuple[float, float], ...] | UnsetType = UNSET
+    ends: tuple[ProblemEnd, ...] | UnsetType = UNSET
 
 
 _NO_ROW: Final = ServiceRow()
@@ -545,16 +575,13 @@ class Worst(Struct, frozen=True, kw_only=True):
     stored_meaning: Meaning | UnsetType = field(default=UNSET, name="meaning")
 
 
-class Flapping(StrEnum):
-    """How far the flapping of a problem has come, in order."""
+class StoredFlapping(StrEnum):
+    """The states of flapping in the problems of earlier releases (alerting/adoption.py)."""
 
     BEGUN = "begun"
     RELAPSED = "relapsed"
-    """It has failed again before its end was announced."""
     SETTLED = "settled"
-    """Such a failure has lasted."""
     RESUMED = "resumed"
-    """That failure has ended too."""
 
 
 class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -564,7 +591,8 @@ class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     `since_wall`, `failed_wall`: the start of its first and of its latest failure. `well_wall`: the end of
     that failure, or 0. `ends_wall`: when the end is to be announced. `cause`: what the peers saw before it.
     `well_s`: the time between its failures. `probe_failed_wall`: about when a probe last failed in its wait.
-    `gap_s`: the longest time between the failures that make it flapping.
+    `wait_s`: if it keeps failing, how long its end waits. `has_relapsed`: it has failed within that wait.
+    `rings`: how many of its failures have lasted after a recovery. `has_rung`: the latest is one of them.
     `additions`: how often another condition has begun to fail, or a failure that its acknowledgement missed.
     """
 
@@ -579,20 +607,19 @@ class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     failures: int = 1
     well_s: float = 0.0
     probe_failed_wall: float = 0.0
-    flapping: Flapping | None = None
-    gap_s: float = 0.0
+    stored_flapping: StoredFlapping | None = field(default=None, name="flapping")
+    stored_gap_s: float = field(default=0.0, name="gap_s")
     additions: int = 0
     is_experiment: bool = False
+    wait_s: float = 0.0
+    has_relapsed: bool = False
+    rings: int = 0
+    has_rung: bool = False
 
     @property
     def is_flapping(self) -> bool:
         """True if its end waits because it keeps failing."""
-        return self.flapping not in (None, Flapping.SETTLED)
-
-    @property
-    def has_settled(self) -> bool:
-        """True once a failure has lasted while it was flapping."""
-        return self.flapping in (Flapping.SETTLED, Flapping.RESUMED)
+        return self.wait_s > 0
 
     def failing_s(self, now_wall: float) -> float:
         """For how long it has failed, without the time between its failures."""
@@ -637,8 +664,8 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
     `is_flapping` it stays open whatever its status. Status, reason, evidence and severity are the current
     ones while it is open, and its `worst` once it is closed. That field is set only while the two differ.
 
-    Alerts from Prometheus, drills, experiments and the incidents of earlier command versions have no
-    `course`. With one, `ack` is that of its `problem`, and `ack_end` the line that has ended the last one.
+    Only an incident of an earlier release can lack a `course`, and an open one is given that at once.
+    `ack` is that of its `problem`, and `ack_end` the line that has ended the last one.
     `added_conditions`: the start of each failing condition that has joined its warning later.
     """
 

@@ -655,29 +655,23 @@ _OF_PROBING: Final = attrgetter(*(name for name in Service.__struct_fields__ if 
 
 
 class Flap(Struct, frozen=True, kw_only=True):
-    """Flapping starts at a share `high` of changes in the last `window` probes, and ends below `low`."""
+    """Whether a service that keeps failing is one problem (alerting/flapping.py)."""
 
-    window: Annotated[
-        int,
-        Key(
-            count(4, 60),
-            "number of probes, and at least five minutes, in which the status changes of a service are "
-            "counted, see [flapping](muting.md)",
-        ),
-    ] = 20
+    window: Annotated[int, Key(count(4, 60), "has no effect")] = 20
     high: Annotated[
         float,
         Key(
-            FLAP_SHARE, "flapping starts when the status has changed as often as in this share of the probes"
+            FLAP_SHARE,
+            "`100%` turns the detection of [flapping](muting.md#flapping-services) off, so that each outage"
+            " and each recovery is sent; other values have no effect",
         ),
     ] = 0.5
-    low: Annotated[
-        float,
-        Key(
-            FLAP_SHARE,
-            "flapping ends when the status has changed less often than in this share; below `high`",
-        ),
-    ] = 0.25
+    low: Annotated[float, Key(FLAP_SHARE, "has no effect")] = 0.25
+
+    @property
+    def is_on(self) -> bool:
+        """False if the file turns it off."""
+        return self.high < 1
 
 
 class Alerting(Struct, frozen=True, kw_only=True):
@@ -712,8 +706,7 @@ class Alerting(Struct, frozen=True, kw_only=True):
     timezone: Annotated[
         str, Key(TIMEZONE, "time zone that messages show beside UTC, and that of routes that name none")
     ] = "UTC"
-    flap: Annotated[Flap | None, Key(Section(Flap))] = None
-    """If it is set, its count decides when flapping begins and ends."""
+    flap: Annotated[Flap, Key(Section(Flap))] = Flap()
 
     @property
     def usual_hold_s(self) -> float:

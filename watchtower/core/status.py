@@ -283,6 +283,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
     `proven`: with `is_cut_off`, the failures on this machine and their causes, which are beyond that doubt.
     `up`: those of the requested services that are up.
     `warned`: the services that have been degraded, and not down, for long enough to end an outage.
+    `failed_lately`: the votes on those of `up` whose probes have failed a short while ago.
     `suspects`: the services with a probe pending that may change the vote. They can be in `down` too.
     `unhealthy_reason`: why some of its probes are inconclusive. `down` has none of those.
     `probe_again`: what to probe early, to rule out its own network or a success that is outdated.
@@ -292,6 +293,7 @@ class OwnVotes(Struct, frozen=True, kw_only=True):
     down: Mapping[str, Vote] = {}
     up: frozenset[str] = frozenset()
     warned: Mapping[str, Vote] = {}
+    failed_lately: Mapping[str, Vote] = {}
     suspects: frozenset[str] = frozenset()
     unhealthy_reason: str = ""
     is_cut_off: bool = False

@@ -5,20 +5,27 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, TypeGuard
 
+from watchtower.core.alerting import problems
+from watchtower.core.alerting.muting import Silences
 from watchtower.core.changes import changed, with_changed_incidents
 from watchtower.core.model import (
+    Incident,
     Instant,
+    Level,
     Opinion,
     PeerRow,
     State,
     Vote,
 )
+from watchtower.core.rules import matching
 from watchtower.core.rules.switching import is_switching
-from watchtower.core.settings import Settings
+from watchtower.core.settings import Service, Settings
 from watchtower.probes.queues import PacedQueue, Priorities
 from watchtower.probes.track import Track
 
 SUSPECTS_PER_S: Final = 50
+SPARED_FROM: Final = 3
+"""After this many separate failures of its own, a peer follows only the confirmed failures of others."""
 DISSENT_AT_LEAST: Final = 3
 BACKLOG_FROM: Final = 25
 """A peer whose report has this many new down votes may have more that did not fit into it."""
@@ -36,6 +43,8 @@ class Others:
         self._defaults: dict[str, Opinion] = {}
         self._seen_alone: set[str] = set()
         self._backlogged: set[str] = set()
+        # The silences of one second of the wall clock. A mass failure asks for them thousands of times.
+        self._silences: tuple[int, Silences] | None = None
         self.suspects = PacedQueue(priorities, per_s=SUSPECTS_PER_S, burst=SUSPECTS_PER_S)
         """Services on which a new vote of another peer contradicts our latest result."""
         self.elsewhere: dict[str, bool] = {}
@@ -53,7 +62,11 @@ class Others:
     def follow(self, state: State, now: Instant) -> list[str]:
         """Record a new state, and return the services that it may affect."""
         before, self._state = self._state, state
+        if before.policy_rev != state.policy_rev:
+            self._silences = None
         names = with_changed_incidents(before, state)
+        for name in names:
+            self._note_incident(name, before.open_incident(name), state.open_incident(name), now)
         rows = {peer: row for peer, row in state.peers.items() if peer != self._settings.me}
         for peer in self._rows | rows:
             old, new = before.row(peer).votes, state.row(peer).votes
@@ -76,6 +89,14 @@ class Others:
         self._rows, self._defaults = rows, defaults
         return names
 
+    def _note_incident(self, name: str, old: Incident | None, new: Incident | None, now: Instant) -> None:
+        """A confirmed outage accounts for its failed probes. After its end, the next one starts afresh."""
+        if track := self._tracks.get(name):
+            is_down = new is not None and problems.is_down(new)
+            track.failed.follow_outage(track.service.interval_s, now.boot, is_down=is_down)
+            if old and old.outage_number and not (new and new.outage_number):
+                track.failed.forget()
+
     def _note_vote(self, name: str, old: Vote | None, new: Vote | None) -> None:
         if name not in self._tracks:
             was_failing, is_failing = (vote is not None and sees_trouble(vote) for vote in (old, new))
@@ -89,10 +110,22 @@ class Others:
             return
         is_failing = sees_trouble(new)
         is_known = _is_trouble(old) and sees_trouble(old) is is_failing
+        # Each extra probe of a service that fails some requests may fail, and cause two more.
+        recent = self._tracks[name].failed.recent
+        if is_failing and recent and recent.count >= SPARED_FROM:
+            is_known = new.opinion is not Opinion.DOWN or (old is not None and old.opinion is Opinion.DOWN)
         # The suspicion on a dependent may have meant no more than a pending probe.
         is_known = is_known and not (has_recovered and name in self._settings.graph.needs)
         if not is_known and self._tracks[name].is_failing is not is_failing:
             self.suspects.put(name, can_wait=not is_failing)
+
+    def is_muted(self, service: Service, now_wall: float) -> bool:
+        """Whether a silence, maintenance or an experiment covers a failure of the service now."""
+        state, settings = self._state, self._settings
+        if self._silences is None or self._silences[0] != int(now_wall):
+            self._silences = int(now_wall), Silences(state, settings, now_wall)
+        facts = matching.facts(service.name, Level.DOWN, service.severity, settings)
+        return bool(self._silences[1].of_facts(facts)) or problems.is_experiment_running(state, now_wall)
 
     def is_in_trouble(self, name: str) -> bool:
         """Whether the service has an open incident, or another peer sees it failing."""

@@ -15,6 +15,7 @@ from watchtower.core.probing.local_problems import Cause
 from watchtower.core.rules.reachability import may_be_unreachable
 from watchtower.core.settings import UNANSWERED_AFTER_S, Service
 from watchtower.probes.evaluation import LOGIN_FACT
+from watchtower.probes.failed_probes import FailedProbes
 from watchtower.probes.health import explanations
 
 STALE_AFTER_INTERVALS: Final = 3
@@ -23,10 +24,6 @@ BADNESS: Final = {Opinion.UNKNOWN: 0, Opinion.UP: 0, Opinion.DEGRADED: 1, Opinio
 VOIDED_RECHECKS: Final = 3
 """How many times a failing service is rechecked after a lost lookup. Without these rechecks, its alert
 would be delayed by an interval."""
-COUNTED_PROBES: Final = 10
-"""A vote says how many of this many probes have failed, if failures and successes alternate."""
-KEEPS_FAILING_FROM: Final = 3
-"""With this many separate failures among them, a service keeps failing, even if none is confirmed."""
 _TIMING_ERROR_S: Final = 0.1
 """The start of a probe is computed from its duration, which another process has measured."""
 _FAILED_BACK: Final = VoteMeaning(has_failed_back=True)
@@ -87,8 +84,7 @@ class Track:
         self._good, self._not_down, self._bad, self._down = _Streak(), _Streak(), _Streak(), _Streak()
         self._same_findings = self._voided_count = 0
         self._is_steady = False
-        self._latest = ""
-        """The latest results, oldest first: `x` for down, and a space for any other."""
+        self.failed = FailedProbes()
         self._down_vote: Vote | None = None
         """The down vote is cached until the next result: without a majority it is read every second."""
 
@@ -190,7 +186,7 @@ class Track:
             is_repeated = self.voided and self.is_failing and self._voided_count <= VOIDED_RECHECKS
             return self.service.confirm.recheck_s if is_repeated else None
         self._voided_count = 0
-        self._latest = (self._latest + ("x" if seen is Opinion.DOWN else " "))[-COUNTED_PROBES:]
+        self.failed.take(result, self.service.interval_s, now_boot)
         if seen is self.opinion and self._is_steady and not result.finding and result.kind is ResultKind.OK:
             # This is by far the most common case: the service stays up, and no streak needs to grow.
             self._last, self.probed_boot, self._inconclusive, self.voided = result, now_boot, "", ""
@@ -230,6 +226,7 @@ class Track:
         opinion, streak = self._supported()
         if opinion is not self.opinion:
             self.before, self.opinion = self.opinion, opinion
+            self.failed.is_in_outage &= self.before is not Opinion.DOWN  # the ledger may never learn of it
             self.failing_since_boot, self._settled_wall = streak.began_boot, streak.began_wall
             self._evidence = result
         elif result.opinion is opinion and self._is_other_finding(result):
@@ -295,19 +292,10 @@ class Track:
             suspect=is_worse or is_better or bool(self._unanswered),
             finding=seen.finding if seen.finding and BADNESS[self.opinion] else msgspec.UNSET,
             conditions=(self._evidence and self._evidence.conditions) or msgspec.UNSET,
-            failed_probes=self._failed_probes(),
-            keeps_failing=self._keeps_failing() or msgspec.UNSET,
+            failed_probes=self.failed.counted,
+            recent=self.failed.recent,
             stored_meaning=_FAILED_BACK if shows_result and seen.has_failed_back else msgspec.UNSET,
         )
-
-    def _keeps_failing(self) -> bool:
-        is_failing = self.opinion is Opinion.DOWN or self._latest.endswith("x")
-        return is_failing and len(self._latest.split()) >= KEEPS_FAILING_FROM
-
-    def _failed_probes(self) -> tuple[int, int] | msgspec.UnsetType:
-        """The count of a vote, if a success lies between failures. One run of failures is an outage."""
-        is_counted = len(self._latest.split()) > 1
-        return (self._latest.count("x"), len(self._latest)) if is_counted else msgspec.UNSET
 
     def _shown(self) -> Result | None:
         last = self._last
@@ -330,4 +318,6 @@ class Track:
             opinion=Opinion.UP, kind=kind, text=text, latency_ms=latency_ms, since_wall=self._settled_wall
         )
         meaning = _FAILED_BACK if seen and seen.has_failed_back else msgspec.UNSET
-        return replace(vote, failed_probes=self._failed_probes(), stored_meaning=meaning)
+        return replace(
+            vote, failed_probes=self.failed.counted, recent=self.failed.recent, stored_meaning=meaning
+        )

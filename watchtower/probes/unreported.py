@@ -13,14 +13,15 @@ from typing import Final
 
 import msgspec
 
-from watchtower.core.model import EVIDENCE_TEXT_MAX, MuteReason, Opinion, State, Vote
+from watchtower.core.model import EVIDENCE_TEXT_MAX, FAILURE_TEXT_MAX, MuteReason, Opinion, State, Vote
+from watchtower.core.verdicts.some_requests import is_struggling
 from watchtower.probes.others import sees_trouble
 from watchtower.probes.queues import PacedQueue, Priorities, ServiceQueue
 
 VOTES_MAX: Final = 400
 VOTES_BYTES_MAX: Final = 48_000
 """This leaves a quarter of a log entry for the other fields."""
-_VOTE_BYTES_MAX: Final = 6 * EVIDENCE_TEXT_MAX + 575
+_VOTE_BYTES_MAX: Final = 6 * (EVIDENCE_TEXT_MAX + FAILURE_TEXT_MAX) + 725
 """No vote is larger: JSON spends at most six bytes on a character, and the rest is names and numbers."""
 HINTS_PER_S: Final = 25
 HINTS_BURST: Final = 200
@@ -66,6 +67,8 @@ class Unreported:
 
 
 def _is_hint(old: Vote | None, new: Vote, default: Opinion) -> bool:
+    if is_struggling(new):
+        return False
     if old is None:
         return new.opinion is default and (new.suspect or default is Opinion.UP)
     return new.opinion is old.opinion and new.suspect and not old.suspect
@@ -76,7 +79,10 @@ def _significant_fields(vote: Vote | None) -> tuple[object, ...] | None:
     if vote is None:
         return None
     answer = vote.meaning.dns_answer
-    pattern = bool(vote.failed_probes), vote.keeps_failing
+    recent = vote.recent
+    # A down vote says that its probes fail now.
+    last_wall = recent.last_wall if recent and vote.opinion is not Opinion.DOWN else 0.0
+    pattern = bool(vote.failed_probes), is_struggling(vote), bool(recent and recent.is_ongoing), last_wall
     return vote.opinion, vote.kind, vote.suspect, vote.finding or answer, vote.conditions, pattern
 
 

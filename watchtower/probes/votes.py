@@ -25,12 +25,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from watchtower.core.alerting.problems import interval_s
+from watchtower.core.alerting.flapping import interval_s
 from watchtower.core.changes import changed
 from watchtower.core.commands import Report
 from watchtower.core.ledger.peers import may_keep_votes
 from watchtower.core.meanings import PeerTrouble
 from watchtower.core.model import (
+    COMMAND_VERSION,
     EVIDENCE_TEXT_MAX,
     Basis,
     Instant,
@@ -46,6 +47,7 @@ from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
+from watchtower.core.verdicts.some_requests import SEPARATE_FAILURES
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.evaluation import LOGIN_FACT
 from watchtower.probes.health import NO_NETWORK, Health, Reach
@@ -118,7 +120,7 @@ class Vantage:
         # The row that the votes were last compared with.
         self._listed: Mapping[str, Vote] = {}
         self._default = Opinion.UP
-        self._configs_differ = False
+        self._configs_differ = self._is_upgrading = False
         # The previous report may get lost, so its votes are compared again.
         self._proposed: tuple[str, ...] = ()
         self._uncompared: dict[str, None] = {}
@@ -201,7 +203,9 @@ class Vantage:
         recheck_s = self._record(result, track, now)
         track = self._tracks[name]  # `_record` may have replaced it
         is_counted = name in self._listed and self._listed[name].failed_probes
-        is_unusual = is_counted or not track.is_plain or track.saw_only_login is not was_at_login
+        is_unusual = (
+            is_counted or track.failed or not track.is_plain or track.saw_only_login is not was_at_login
+        )
         if name in self._notable or name in self._compared or is_unusual:
             self._notable[name] = self._touched[name] = None
         if track.is_failing is not was_failing:
@@ -232,7 +236,13 @@ class Vantage:
             result, awaits_check = self._discount_absence(result, track, now)
         else:
             track.absent_boot = math.inf
+        is_down = result.opinion is Opinion.DOWN
+        if is_down and not track.down_since_boot:
+            is_peer = isinstance(track.service.target, PeerTarget)  # its own reports say more
+            track.failed.is_muted = is_peer or self._others.is_muted(track.service, now.wall)
         recheck_s = track.take(result, now.boot)
+        if is_down and self._troubles and not track.explanations.isdisjoint(self._troubles):
+            track.failed.forget()
         self._proof.take(result, track, now.boot)
         self.uplink.take(result, track.service, now.boot)
         if result.opinion is not Opinion.UP and not self.uplink.is_inside(result.service):
@@ -286,7 +296,7 @@ class Vantage:
         self._health.note_reference(reach, began_boot, targets)
         if self._health.reached_boot != before_boot:
             self._prove(self.failing())
-            self._touched |= self._notable
+            self._doubt_failures()
         if reach is not Reach.REACHED:
             self._proof.note_check(reach, began_boot)
             self._prove(self._proof.probes_for_rejections(self._tracks))
@@ -309,7 +319,7 @@ class Vantage:
         if self._returned_boot != self.uplink.returned_boot:
             self._returned_boot = self.uplink.returned_boot
             self._prove(self.failing())
-            self._touched |= self._notable
+            self._doubt_failures()
 
     def note_trouble(self, trouble: Trouble) -> None:
         """Record the health of the scheduler or the workers."""
@@ -350,10 +360,19 @@ class Vantage:
             and (not troubles or track.explanations.isdisjoint(troubles))
         )
         own = self._proof.votes(self._settings, self._tracks, counted, asked, now.boot)
+        for track in map(self._tracks.__getitem__, own.down):
+            track.failed.follow_outage(track.service.interval_s, now.boot, is_down=True)
         graph = self._settings.graph
         related = (name for name in self._notable if name in graph.needs or name in graph.dependents)
         suspects = frozenset(name for name in related if self._is_suspect(name, own, now))
-        return replace(own, warned=self._warned(now), suspects=suspects, unhealthy_reason=unhealthy_reason)
+        lately = (self._tracks[name] for name in own.up if name in self._notable)
+        return replace(
+            own,
+            warned=self._warned(now),
+            failed_lately={track.service.name: track.latest_good() for track in lately if track.failed},
+            suspects=suspects,
+            unhealthy_reason=unhealthy_reason,
+        )
 
     def _warned(self, now: Instant) -> dict[str, Vote]:
         """The votes for `OwnVotes.warned`."""
@@ -463,6 +482,7 @@ class Vantage:
 
     def _follow_ledger(self, state: State, now: Instant) -> None:
         """Touch the services whose listed vote depends on what the other peers or the ledger have changed."""
+        self._is_upgrading = state.gate < COMMAND_VERSION
         self._touch(self._others.follow(state, now))
 
     def _must_replace(self, row: PeerRow, default: Opinion) -> bool:
@@ -568,8 +588,15 @@ class Vantage:
         self._health.dissent = self._others.dissent
         troubles = self._health.troubles(now)
         if troubles.keys() != self._troubles.keys():
-            self._touched |= self._notable
+            self._doubt_failures()
         self._troubles = troubles
+
+    def _doubt_failures(self) -> None:
+        """This peer's own trouble has begun or ended, and may have caused the probes without an answer."""
+        self._touched |= self._notable
+        for failed in (self._tracks[name].failed for name in self._notable):
+            if failed.recent and not failed.recent.is_answered:
+                failed.forget()
 
     def _index_vote(self, name: str, vote: Vote) -> None:
         """Make the sets of pending, unchecked, exceptional and notable services agree with a new vote."""
@@ -583,7 +610,7 @@ class Vantage:
             heapq.heappush(self._unchecked, (track.failing_since_boot, name))
         if is_plainly_up(vote):
             self._exceptions.pop(name, None)
-            if track.is_plain:
+            if track.is_plain and not track.failed:
                 self._notable.pop(name, None)
         elif is_own:
             self._exceptions[name] = None
@@ -612,7 +639,7 @@ class Vantage:
         """
         for name in names:
             if name in self._exceptions:
-                yield name, _with_meaning(self._vote(self._tracks[name], now))
+                yield name, self._readable(_with_meaning(self._vote(self._tracks[name], now)))
             else:
                 yield name, None
 
@@ -660,6 +687,14 @@ class Vantage:
 
     def _desired(self, name: str, now: Instant, vote: Vote | None = None) -> Vote | None:
         """The vote that our row should list for a service, if any. Pass `vote` if it is already known."""
+        desired = self._listed_vote(name, now, vote)
+        return desired and self._readable(desired)
+
+    def _readable(self, vote: Vote) -> Vote:
+        """During an upgrade an older peer would drop the newer field, and its state would diverge."""
+        return replace(vote, recent=msgspec.UNSET) if self._is_upgrading else vote
+
+    def _listed_vote(self, name: str, now: Instant, vote: Vote | None) -> Vote | None:
         track = self._tracks.get(name)
         if track is None:
             return None
@@ -669,6 +704,7 @@ class Vantage:
         if self._default is Opinion.UP and name not in self._exceptions:
             if (
                 track.saw_only_login
+                or (track.failed.recent and track.failed.recent.count >= SEPARATE_FAILURES)
                 or self._others.is_in_trouble(name)
                 or self._may_be_placed_otherwise(name)
             ):

@@ -40,7 +40,7 @@ from watchtower.core.rules.priority import SHARE
 from watchtower.core.schema.hours import Hours
 from watchtower.core.schema.parts import Need
 from watchtower.core.schema.routes import Inhibition, Route
-from watchtower.core.settings import Alerting, EscalationStep, Flap, Settings, Window
+from watchtower.core.settings import Alerting, EscalationStep, Settings, Window
 from watchtower.core.targets import HeartbeatTarget
 from watchtower.core.verdicts.other_configs import after_reload
 from watchtower.core.view import View, listen
@@ -72,7 +72,7 @@ def configuration(random: Random) -> Settings:
     made = settings(
         *services[: random.choice((6, 7, 7))],
         channels={chat: random.choice(("", "ann", "duty")), "ann": "", "bob": "", "pager": ""},
-        alerting=Alerting(suppress_s=90.0, repeat_s=100.0, flap=Flap(window=10)),
+        alerting=Alerting(suppress_s=90.0, repeat_s=100.0),
         routes=(
             Route(match=named("blog"), notify=("bob",), active=(hours,)),
             Route(match=named("shop", "mail", "alert/*"), notify=("ladder",), **grouping),

@@ -18,7 +18,7 @@ from watchtower.core.decide import COMMANDS_MAX, decide
 from watchtower.core.ledger import state_machine
 from watchtower.core.model import NoticeKind, State
 from watchtower.core.rules.matching import read_text
-from watchtower.core.settings import Alerting, Flap, Window
+from watchtower.core.settings import Window
 from watchtower.core.verdicts import evaluate
 from watchtower.core.view import View
 
@@ -29,7 +29,6 @@ CONFIG = settings(
     *peer_services(),
     channels={"chat": "sms", "mail": "", "sms": ""},
     maintenance=(Window(match=read_text("service=api"), cron="*/10 * * * *", for_s=300.0, reason="disks"),),
-    alerting=Alerting(flap=Flap(window=4, high=0.5, low=0.25)),
 )
 plans = st.lists(deeds, max_size=50) | st.lists(deeds, min_size=30, max_size=80)
 BOOT = 1000.0

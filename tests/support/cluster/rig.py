@@ -135,7 +135,7 @@ class Rig:
                 f" rate: {rate}}}"
             ),
             # The constant outages must not count as flapping.
-            extra="defaults:\n  alert: [hook, post]\nalerting: {flap: {window: 60, high: 100%}}",
+            extra="defaults:\n  alert: [hook, post]\nalerting: {flap: {high: 100%}}",
             # On a busy machine a restart can outlast `after`, and `Judge` does not handle unconfirmed alerts.
             cluster_extra=f"reference: ['tcp://{gateway}:{server.port}']\n  without_quorum: {{policy: hold}}",
             names=self._names,

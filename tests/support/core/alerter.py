@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from unittest.mock import patch
 
 from msgspec.structs import replace
 from support.core.builders import HASH, PEERS, WALL, Book, instant
@@ -15,7 +12,7 @@ from support.core.checked_passes import CheckedAgenda, CheckedObserver, agenda_p
 from watchtower.config.loader import load
 from watchtower.core import commands as c
 from watchtower.core import decide
-from watchtower.core.alerting import digest_waits, muting, problems, queue
+from watchtower.core.alerting import digest_waits, muting, queue
 from watchtower.core.ledger.batches import rounds
 from watchtower.core.model import Acknowledgement, Incident, Instant, Opinion, Outcome, Vote
 from watchtower.core.records.prometheus import Alert, alert_subject, fingerprint
@@ -36,13 +33,6 @@ cluster:
     c: {raft: "c.test:4321", http: "http://c.test"}
 prometheus: {labels: [team]}
 """
-
-
-@contextmanager
-def without_courses() -> Iterator[None]:
-    """Incidents open as the releases before 0.13.0 stored them, and as those from Prometheus still do."""
-    with patch.object(problems, "applies", lambda _context, _subject: False):
-        yield
 
 
 class Alerter:

@@ -49,8 +49,7 @@ PEERS = ("a", "b", "c")
 HASH = "h1"
 WALL = 1_000_000.0
 """Wall time of all tests at boot time 0."""
-NEVER_FLAPS = Flap(high=9.0)
-"""The threshold is higher than the number of changes that are remembered."""
+NEVER_FLAPS = Flap(high=1.0)
 
 
 def instant(boot: float) -> Instant:
@@ -319,3 +318,9 @@ class Book:
 def notice(level: Level) -> Notice:
     """The facts of a notification."""
     return Notice(level=level, reason="test", since_wall=WALL, at_wall=WALL)
+
+
+def for_people(config: Settings) -> Settings:
+    """The same with chats in place of its webhooks."""
+    chats = {name: replace(channel, schema="mmost") for name, channel in config.channels.items()}
+    return replace(config, channels=chats)

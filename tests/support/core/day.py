@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import pytest
 from msgspec.structs import replace
 from support.core.alerter import Alerter
 from support.core.builders import WALL
@@ -12,10 +13,11 @@ from support.core.builders import WALL
 from watchtower.core import commands as c
 from watchtower.core.model import Matcher, Opinion, ResultKind, Silence, SilenceKind, Vote
 
+CHAT = "mmosts://chat.test/3ccdd113474722377935511fc85d3dd4"
 FILE = """
 notify:
-  chat: json://chat.test
-  phone: json://phone.test
+  chat: mmosts://chat.test/3ccdd113474722377935511fc85d3dd4
+  phone: mmosts://phone.test/3ccdd113474722377935511fc85d3dd4
   pager: jira://key/%23first
   standby: pagerduty://key@token
 escalation:
@@ -80,3 +82,26 @@ class Day(Alerter):
             id="s", kind=SilenceKind.SILENCE, matchers=matchers, author="ops", reason="", **times
         )
         self.book.must("a", c.SetSilence(silence=silence))
+
+
+BETWEEN = pytest.mark.parametrize("well", ["up", "cert"])
+"""What the service is between its outages."""
+
+
+def alert(well: str) -> list[str]:
+    return sorted(["firing" if well == "up" else "worsened", "pager rings"])
+
+
+def end(well: str) -> list[str]:
+    return sorted(["resolved" if well == "up" else "eased", "pager closes"])
+
+
+def flapping(well: str, text: str = FILE) -> Day:
+    """A service whose second outage has followed the end of the first at once, and has had a pause."""
+    day = Day(text)
+    day.be(well, 5)
+    assert day.be("down", 10) == alert(well)
+    assert day.be(well, 10 if well == "up" else 40) == end(well)
+    assert day.be("down", 10) == alert(well)
+    assert day.be(well, 20) == []
+    return day

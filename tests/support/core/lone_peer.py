@@ -60,6 +60,7 @@ class Peer:
         self.state = state or State()
         self.now = 100.0
         self.failed_wall = WALL
+        self.failed_lately: dict[str, Vote] = {}
         self.status_since = 0.0
         self.ahead_s = 0.0
         self.unhealthy_reason = ""
@@ -100,6 +101,7 @@ class Peer:
             down={name: down(self.failed_wall) for name in fails}, up=frozenset(up), is_cut_off=is_cut_off
         )
         own = replace(own, unhealthy_reason=self.unhealthy_reason, proven=frozenset(proven))
+        own = replace(own, failed_lately=self.failed_lately)
         own = replace(own, warned=dict.fromkeys(warned, Vote(opinion=Opinion.DEGRADED, text="slow")))
         for _ in range(seconds):
             self.now += 1

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from watchtower.core.model import Course, Flapping, Incident, Level, Problem, Severity, Step
+from watchtower.core.model import Course, Incident, Level, Problem, Severity, Step
 
 WAIT_S = 600
 """How long the end of an outage waits for its announcement."""
@@ -60,7 +60,8 @@ def flapping(incident: Incident) -> Incident:
         ends_wall=last.well_wall and last.well_wall + WAIT_S,
         failures=len(failures),
         well_s=sum(after.since_wall - before.well_wall for before, after in pairwise(failures)),
-        flapping=Flapping.RELAPSED,
+        wait_s=WAIT_S,
+        has_relapsed=True,
     )
     return replace(incident, course=Course(outage=outage), is_flapping=True)
 

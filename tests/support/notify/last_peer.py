@@ -53,7 +53,7 @@ notify: CHANNELS
 escalation:
   steps: [{notify: ALL}, {after: 40s, notify: ALL}]
 http: {public_url: "https://watchtower.example.com"}
-alerting: {timezone: Europe/Berlin, flap: {window: 6}}
+alerting: {timezone: Europe/Berlin}
 routes:
   - {match: {team: grouped}, notify: steps, group_by: [team], group_wait: 5s, group_interval: 10s}
   - {notify: steps, mention: {critical: U012ABCDEF, warning: S012ABCDEF}}

@@ -21,7 +21,6 @@ from watchtower.core.model import (
     NoticeKind,
     Notification,
     Opinion,
-    ServiceRow,
     Severity,
     Stage,
     State,
@@ -101,13 +100,6 @@ CASES: dict[str, Notification] = {
     "escalation": made.notification(NoticeKind.ESCALATION, notice_at_wall=made.BEGAN_WALL + 600),
     "flapping": made.notification(NoticeKind.FLAPPING),
     "settled_down": made.notification(NoticeKind.SETTLED, notice_at_wall=made.BEGAN_WALL + 1_320),
-    "settled_up": made.notification(
-        NoticeKind.SETTLED,
-        notice_level=Level.UP,
-        notice_reason="3 of 3 peers see it up",
-        notice_evidence=(),
-        notice_at_wall=made.BEGAN_WALL + 1_320,
-    ),
     "drill": made.notification(service="drill/chat", notice_reason=DRILL, notice_evidence=()),
     "drill_over": made.notification(
         NoticeKind.RESOLVED, service="drill/chat", notice_reason="it has arrived", notice_evidence=()
@@ -175,9 +167,6 @@ def _of_notification(name: str) -> Message:
     if name == "ceiling":
         limited = Channel(name="chat", url=Secret("x"), schema="json", rate=Rate(is_hard=True))
         settings = replace(settings, channels={"chat": limited})
-    if name == "flapping":
-        turns = tuple(made.BEGAN_WALL - 60.0 * number for number in range(12))
-        state = replace(state, services={"shop": ServiceRow(turns=turns)})
     if name.startswith("drill"):
         state = replace(state, drill=Drill(channel="chat", started_wall=1.0, arrived_wall=2.0))
     return render(CASES[name], state, settings)

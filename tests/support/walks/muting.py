@@ -8,15 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from typing import Any, Final
-from unittest import mock
 
 from msgspec import Struct
 from scenarios.script import Event, Script
 from scenarios.world import LONG_STEP_S, Process, World
-from support.core.alerter import without_courses
 from support.walks.driver import PEERS, Walk
 
-from watchtower.core.alerting import flapping
 from watchtower.core.commands import Command
 from watchtower.core.decide import decide
 from watchtower.core.ledger.incidents import Move, move
@@ -34,7 +31,7 @@ services:
   web: {url: "https://web.example.com", interval: 1s, timeout: 1s, alert: [oncall, mail]}
   db: {url: "https://db.example.com", interval: 1s, timeout: 1s, alert: mail}
   shop: {url: "https://shop.example.com", interval: 1s, timeout: 1s, alert: chat, needs: [db]}
-alerting: {hold: 2s, suppress: 30s, flap: {window: 20, high: 25%, low: 10%}}
+alerting: {hold: 2s, suppress: 30s}
 """
 SERVICES: Final = ("web", "db", "shop")
 CHANNELS: Final = ("chat", "mail", "pager", "sms")
@@ -42,7 +39,6 @@ MODES: Final = ("accepts", "accepts", "refuses", "loses answers", "is unreachabl
 BEGINS_S, HEALS_S, RESTS_S = 5, 60, 140
 UNANSWERED_MAX, REPEATED_AFTER_S = 3, 300
 """The limit on repeats of guarantee 12, with the figures of docs/reference/config.md."""
-FLAPS_WITHIN_S: Final = 40.0
 FOLLOW_UPS: Final = (NoticeKind.REMINDER, NoticeKind.ESCALATION)
 WORSE_WHILE_SILENCED: Final = ("degrades", "silences", "fails")
 SEQUENCES: Final = ((), WORSE_WHILE_SILENCED, (*("fails", "recovers") * 3, "silences", "fails"))
@@ -121,11 +117,6 @@ class CheckedWorld(World):
         self.applied: list[Command] = []
         self._counted = dict.fromkeys(CHANNELS, 0)
 
-    def run(self) -> list[str]:
-        """Run the whole plan, by the rules of flapping.py. Flapping ends within a minute."""
-        with without_courses(), mock.patch.object(flapping, "WINDOW_MIN_S", FLAPS_WITHIN_S):
-            return super().run()
-
     def submit(self, process: Process, command: Command) -> Any:
         answer = super().submit(process, command)
         if answer is not None and answer.ok:
@@ -160,7 +151,6 @@ class CheckedWorld(World):
             return
         on = [one for one in self.state.silences.values() if self._is_on(one, incident.service)]
         assert not on, f"{got} although {on}"
-        assert not incident.is_flapping or got.item.kind is NoticeKind.FLAPPING, f"{got} although it flaps"
         assert not (got.item.kind in FOLLOW_UPS and incident.ack), f"{got} although it is acknowledged"
 
     def _is_on(self, silence: Silence, service: str) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.alerter import without_courses
 from support.core.builders import WALL, Book, service, settings
 from support.probes.vantage import DEGRADED, DOWN, Watch, result
 
@@ -14,6 +13,7 @@ from watchtower.core.model import (
     Level,
     Matcher,
     Opinion,
+    Outcome,
     Reading,
     Silence,
     SilenceKind,
@@ -54,15 +54,12 @@ def test_another_finding_of_a_majority_is_notified_once(book: Book) -> None:
     assert book.state.incidents[1].ack is None
 
 
-@without_courses()
 def test_other_failing_components_keep_the_acknowledgement(book: Book) -> None:
-    """The end of flapping renews the evidence at the same status."""
     notified(book, "abc", health.finding("redis is down"))
     ack = Acknowledgement(by="jane", note="", at_wall=WALL)
-    flapping = replace(book.state.incidents[1], is_flapping=True, ack=ack)
-    book.state = replace(book.state, incidents={1: flapping})
-    notified(book, "abc", health.finding("db is down"), boot=7200.0)
-    assert (book.state.incidents[1].is_flapping, book.state.incidents[1].ack) == (False, ack)
+    book.must("a", c.Acknowledge(incident=1, ack=ack, by="jane", at_wall=WALL))
+    assert notified(book, "abc", health.finding("db is down"), boot=200.0) == ["firing"]
+    assert book.state.incidents[1].ack == ack
 
 
 def test_findings_that_alternate_are_notified_once_they_last(book: Book) -> None:
@@ -96,10 +93,14 @@ def test_changes_under_a_silence_are_notified_once_after_it(book: Book) -> None:
     assert book.items(1)[-1].notice.evidence[0].finding == "failed_over"
 
 
-@without_courses()
 def test_a_late_failover_is_notified(book: Book) -> None:
     notified(book, "abc", "not_noticed", DOWN)
-    assert notified(book, "abc", "failed_over") == ["firing", "changed"]
+    (alert,) = book.items(1)
+    book.claim(alert)
+    book.settle(alert, Outcome.ACCEPTED)
+    notified(book, "abc", "failed_over")
+    assert notified(book, "abc", "failed_over", boot=140.0) == ["firing", "eased", "firing"]
+    assert book.items(1)[-1].notice.evidence[0].finding == "failed_over"
 
 
 def test_trouble_with_aws_is_unknown_and_hides_nothing(book: Book) -> None:

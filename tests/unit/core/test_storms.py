@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import Book, instant, service, settings, view
+from support.core.builders import Book, for_people, instant, service, settings, view
 from support.core.storms import STEP_S, Storm
 
 from watchtower.core import agenda, decide
@@ -292,7 +292,7 @@ def test_a_critical_group_has_every_turn_and_no_group_loses_its_own(monkeypatch:
 
 def recovering(seconds: int) -> Storm:
     """Services have failed for 70 s, eight in a second, and have been recovering at that pace."""
-    storm = Storm(many(560))
+    storm = Storm(for_people(many(560, interval_s=0.5)))
     for is_down, steps in ((True, 140), (False, 2 * seconds)):
         for step in range(steps):
             storm.vote(names(560)[4 * step : 4 * step + 4], is_down=is_down)

@@ -36,7 +36,7 @@ def firing(bodies: list[dict]) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("ending", [(("up", 200),), (("cert", 200), ("up", 20))], ids=["together", "in turn"])
+@pytest.mark.parametrize("ending", [(("up", 300),), (("cert", 300), ("up", 20))], ids=["together", "in turn"])
 @pytest.mark.parametrize(
     ("routes", "alerts"),
     [
@@ -80,8 +80,8 @@ def test_all_messages_about_an_incident_have_one_group_key() -> None:
 # Without a majority
 
 SHOP = ("shop",)
-WAIT_S = 130
-"""The end of a flapping outage waits for four intervals."""
+WAIT_S = 310
+"""The end of a flapping outage waits for ten intervals."""
 LEDGERS = {
     "an outage during a warning": (("cert", 50), ("down", 10)),
     "only a warning": (("cert", 50),),

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 from support.core.builders import WALL
-from support.core.day import FILE, Day
+from support.core.day import CHAT, FILE, Day
 
-from watchtower.core.model import Instant, Opinion, Outcome, Vote
+from watchtower.core.model import Instant, Opinion, Outcome, RecentFailures, Vote
 from watchtower.notify.delivery import amendments
 from watchtower.notify.delivery.amendment_queue import AmendmentQueue
 from watchtower.notify.delivery.recorder import Ending
@@ -18,7 +18,7 @@ class Workspace(Day):
     """`chat` is a bot, and is the step of the escalation too."""
 
     def __init__(self, text: str = FILE) -> None:
-        text = text.replace("json://chat.test", "slack://xoxb-1-2-abc/#ops")
+        text = text.replace(CHAT, "slack://xoxb-1-2-abc/#ops")
         super().__init__(text.replace("{after: 5m, notify: standby}", "{after: 20s, notify: chat}"))
         self.queue = AmendmentQueue("a")
         self.edits: dict[str, Message] = {}
@@ -176,7 +176,8 @@ def test_a_warning_behind_a_flapping_outage_is_not_shown_as_recovering() -> None
 def test_an_outage_whose_probes_keep_failing_is_not_shown_as_recovering() -> None:
     day = Workspace()
     day.be("down", 10)
-    vote = Vote(opinion=Opinion.UP, suspect=True, failed_probes=(5, 10), keeps_failing=True)
+    recent = RecentFailures(last_wall=WALL + 20, is_answered=True)
+    vote = Vote(opinion=Opinion.UP, suspect=True, failed_probes=(5, 10), recent=recent)
     day.votes_of = {"c": {"shop": vote}}
     day.be("up", 20)
     shown = day.edits[day.last().delivery_id]

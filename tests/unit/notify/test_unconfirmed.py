@@ -49,7 +49,7 @@ def test_the_dependents_of_every_cause_are_named(alone: Cluster) -> None:
 
 
 def test_only_the_ledgers_numbers_are_shown(cluster: Cluster) -> None:
-    cluster.fail("db").wait(3).fail().wait(3).lose_majority().wait(10)
+    cluster.fail("db").wait(3).fail().wait(30).lose_majority().wait(10)
     assert "the previous incident (#1) lasted" in last_text(cluster.fail("db").wait(8))
     assert "the previous incident lasted 8 s" in last_text(cluster.fail().wait(3).fail("db").wait(3))
 
@@ -61,13 +61,13 @@ def test_a_private_cause_is_named_without_a_number(tmp_path: Path) -> None:
 
 
 def test_an_incident_from_before_worsens_and_recovers_with_its_own_times(cluster: Cluster) -> None:
-    cluster.fail("db", opinion=Opinion.DEGRADED).wait(10).lose_majority().wait(10)
+    cluster.fail("db", opinion=Opinion.DEGRADED).wait(10).lose_majority().wait(10).fail()
     text = last_text(cluster.fail("db", opinion=Opinion.DOWN, text="refused").wait(4))
     assert text.startswith("Orders DB is now down, unconfirmed")
     assert "Before: degraded since" in text
     text = last_text(cluster.fail().wait(2))
     assert "Was: refused" in text
-    assert "Lasted: 24 s" in text
+    assert "Lasted: 4 s" in text
 
 
 @pytest.mark.slow

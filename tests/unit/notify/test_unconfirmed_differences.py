@@ -58,7 +58,7 @@ KINDS = {
     "flapping": Kind(
         lambda it: it.fail("db").wait(4).fail().wait(4).fail("db").wait(4),
         "[DOWN] Orders DB (HTTP 503) 3/3 peers",
-        f"[DOWN] Orders DB (flapping; HTTP 503) {ONE}",
+        f"[DOWN] Orders DB (HTTP 503) {ONE}",
     ),
     "recovery": Kind(
         lambda it: it.fail("db", "shop").wait(10).fail("shop").wait(2),
@@ -184,6 +184,7 @@ DIFFERENCES = (
         r"|^blocks.*> (actions|button|primary)|^blocks.elements.text\..*",
     ),
     differs("It has no incident number.", ALL, r"incident \d \| |^members.incident> \d|(?<=> incident:) \d"),
+    differs("Nor has the previous incident.", {"flapping"}, r"(?<=previous incident) \(#1\)"),
     differs(
         "Its page and mail thread have a key of their own.",
         ALL,
@@ -211,12 +212,6 @@ DIFFERENCES = (
         unconfirmed=r"( All incidents:)? https\S+/incidents$",
     ),
     differs("Its state is the word in its subject.", LISTS, r"(^state>|> state:) \w+$"),
-    Difference(
-        "It names the flapping in its headline and evidence.",
-        {"flapping"},
-        r"(?<=Orders DB is )down(: HTTP 503)?",
-        r"(?<=Orders DB is )(down|flapping: 3 changes in 5 min)|flapping; ",
-    ),
     differs("The webhook's list has its own title and lines.", LISTS, r"^groups\..*"),
     Difference(
         "The webhook's summary has its own title.",
@@ -248,12 +243,6 @@ DIFFERENCES = (
     ),
     Difference(
         "No later incident joins its page.", {"escalated-list"}, r" Other incidents of the same digest .*"
-    ),
-    Difference(
-        "It continues the first incident, and has no previous one.",
-        {"flapping"},
-        r".*Before[:>] up since .*|It keeps failing, so its end will be reported",
-        r"Its recovery will be reported",
     ),
     differs(
         "The note that closes a page names all its recoveries, not the last.",

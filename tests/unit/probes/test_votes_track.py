@@ -171,15 +171,6 @@ def test_a_vote_counts_failures_that_have_successes_between_them(history: str, c
     assert (made.vote(10.0 * len(history)).failed_probes or None) == counted
 
 
-@pytest.mark.parametrize(
-    ("history", "keeps_failing"),
-    [("uudud", False), ("udduudd", False), ("ududud", True), ("udududu", False), ("udududdu", True)],
-)
-def test_a_vote_says_if_its_failure_is_the_third(history: str, keeps_failing: bool) -> None:
-    made, _ = track(history)
-    assert bool(made.vote(10.0 * len(history)).keeps_failing) is keeps_failing
-
-
 def test_a_probe_that_hangs_makes_a_warning_suspect_too() -> None:
     """That has the other peers probe at once, so the outage is found as early as without the warning."""
     made, _ = track("")

@@ -236,7 +236,7 @@ status_pages:
     notify: [customers-list]
 {dns if self.pair.has_host_names else ""}defaults: {{interval: 2s, timeout: 1s}}
 # Only for the demo: a part that you break again and again is not flapping, so no recovery waits.
-alerting: {{flap: {{window: 60, high: 100%}}}}
+alerting: {{flap: {{high: 100%}}}}
 components:
   nat: {{kind: nat_gateway, zone: eu-west-1a, owner: network}}
   payments: {{kind: third_party, needs: [nat], mitigation: orders are queued and paid later}}

@@ -4,16 +4,17 @@ The invariant: an open incident is either muted, with the reason in the ledger a
 withdrawn, or each of its first recipients has a notification that is not milder than the incident. That holds
 while the votes support it. `announcements` compares this with the ledger and proposes what is missing, so an
 expired silence, a lost command and a new alerter need no special handling. `mute_reason` lists all that mutes
-an incident. While it awaits its end (problems.py), nothing new is sent.
+an incident. While it awaits its end (problems.py), only programs get anything: their recoveries.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import flapping, groups, holds, muting, pagers, routing, wanted
+from watchtower.core.alerting import groups, holds, muting, pagers, routing, wanted
 from watchtower.core.alerting.context import (
     Context,
     is_full,
@@ -22,11 +23,11 @@ from watchtower.core.alerting.context import (
     number_of,
     open_incidents,
 )
-from watchtower.core.alerting.next_message import next_messages
+from watchtower.core.alerting.next_message import Message, next_messages
 from watchtower.core.alerting.still_failing import is_supported
 from watchtower.core.commands import Command, Draft, Enqueue, Mute
 from watchtower.core.ledger import outbox
-from watchtower.core.model import Incident, Muted, MuteReason, NoticeKind, Notification
+from watchtower.core.model import Incident, Muted, MuteReason, Notice, NoticeKind, Notification
 
 
 def announcements(context: Context) -> Iterator[Command]:
@@ -56,7 +57,6 @@ def mute_reason(context: Context, incident: Incident) -> Muted | None:
         or muting.inhibited(context, incident)  # the source of an inhibition fires
         or muting.suppressed(context, incident)  # something that it needs has failed
         or holds.held(context, incident)  # probes may still show that something that it needs has failed
-        or flapping.flapping_mute(context, incident)  # it was announced as flapping
         or _unrouted(context, incident)  # no route leads to a channel
     )
 
@@ -82,18 +82,14 @@ def _of_incident(
         )
     if why is not None:
         yield from _drop_muted(context, why, items)
-        return
-    if not is_supported(context, incident):
+    if incident.awaits_end:
+        ends = (one for one in next_messages(context, incident, items) if one.kind.is_end or why is None)
+        yield from _news(context, incident, ends, items)
+    if why is not None or not is_supported(context, incident):
         return
     yield from _drop_after_handover(context, incident, items)
     messages = next_messages(context, incident, items, due=wanted.follow_ups(context, incident, items))
-    news: list[Enqueue] = []
-    for channel, kind in ((one.channel, one.kind) for one in messages if not one.follow_up):
-        # The channel's latest notification makes the id unique, however many were pruned.
-        before = max((item.order for item in items if item.channel == channel), default=0)
-        number = f"{number_of(incident)}.{before}" if before else number_of(incident)
-        id_ = outbox.notification_id(context.state, incident.service, kind, number, channel)
-        news += enqueued(context, incident, kind, id_, channel, note=muting.grouping_note(context, incident))
+    news = list(_news(context, incident, (one for one in messages if not one.follow_up), items))
     yield from news
     yield from _drop_acknowledged(context, incident, items)
     for one in () if news else messages:  # follow-ups are timed from the alerts in the ledger
@@ -101,10 +97,22 @@ def _of_incident(
             yield from enqueued(context, incident, one.kind, due.id, one.channel, step=due.step)
 
 
+def _news(
+    context: Context, incident: Incident, messages: Iterable[Message], items: list[Notification]
+) -> Iterator[Enqueue]:
+    for channel, kind in ((one.channel, one.kind) for one in messages):
+        # The channel's latest notification makes the id unique, however many were pruned.
+        before = max((item.order for item in items if item.channel == channel), default=0)
+        number = f"{number_of(incident)}.{before}" if before else number_of(incident)
+        id_ = outbox.notification_id(context.state, incident.service, kind, number, channel)
+        note = "" if incident.awaits_end else muting.grouping_note(context, incident)
+        yield from enqueued(context, incident, kind, id_, channel, note=note)
+
+
 def _drop_muted(context: Context, why: Muted, items: list[Notification]) -> Iterator[Command]:
     """Withdraw what has not been sent. What may have been delivered stays, and gets its recovery."""
     for item in items:
-        if not muting.is_exempt(item.kind, why) and outbox.can_withdraw(context.state, item):
+        if not item.kind.is_end and outbox.can_withdraw(context.state, item):
             yield context.drop(item, why.text)
 
 
@@ -127,6 +135,20 @@ def _drop_acknowledged(context: Context, incident: Incident, items: list[Notific
             yield context.drop(item, f"acknowledged by {incident.ack.by}")
 
 
+def _for_program(
+    context: Context, incident: Incident, channel: str, kind: NoticeKind, notice: Notice
+) -> Notice:
+    """To a program that gets each failure of an outage, each has its own start and length."""
+    outage = notice.problem if notice.outage and not notice.group else None
+    if not (outage and context.settings.traits(channel).follows_each_failure):
+        return notice
+    failure = replace(outage, since_wall=outage.failed_wall, well_s=0.0)
+    notice = replace(notice, problem=failure, severity=outage.severity if kind.is_end else notice.severity)
+    # Such a recovery also ends the warning, whose alerts outlive those of the outage.
+    ends_warning = kind is NoticeKind.RESOLVED and incident.course and incident.course.warning
+    return replace(notice, outage=UNSET) if ends_warning else notice
+
+
 def enqueued(
     context: Context,
     incident: Incident,
@@ -141,6 +163,8 @@ def enqueued(
     if is_full(context, channel):
         return
     notice = groups.with_group(context, incident, channel, notice_of(context, incident, step))
+    if kind.is_end or kind is NoticeKind.FIRING:
+        notice = _for_program(context, incident, channel, kind, notice)
     if note:
         meaning = notice.meaning.extended()
         notice = replace(notice, reason=f"{notice.reason}; {note}", stored_meaning=meaning)

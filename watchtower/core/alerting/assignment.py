@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, muting, queue, routing
+from watchtower.core.alerting import announce, queue, routing
 from watchtower.core.alerting.context import (
     Context,
     is_full,
@@ -286,9 +286,10 @@ def _still_fails(context: Context, item: Notification) -> bool:
 def _may_fall_back(state: State, item: Notification) -> bool:
     """True if the item is unfinished or dead, and still wanted: not muted, acknowledged or ended."""
     incident = state.incidents.get(item.incident)
-    if incident is None or item.is_held or not (item.kind.is_end or outbox.is_problem_open(state, item)):
+    # The recovery that a program gets while its problem is open would mislead people.
+    if incident is None or item.is_held or item.kind.is_end is outbox.is_problem_open(state, item):
         return False
-    if incident.muted is not None and not muting.is_exempt(item.kind, incident.muted):
+    if incident.muted is not None and not item.kind.is_end:
         return False
     if incident.ack is not None and item.kind.is_follow_up:
         return False

@@ -224,5 +224,5 @@ def with_problem(content: Notice, problem: Problem | None) -> Notice:
     if problem is None:
         return content
     is_plain = problem.since_wall == content.since_wall and problem.failures == 1 and not problem.well_wall
-    is_plain = is_plain and not (problem.flapping or problem.additions)
+    is_plain = is_plain and not (problem.is_flapping or problem.additions)
     return replace(content, outage=problem.number or UNSET, problem=UNSET if is_plain else problem)

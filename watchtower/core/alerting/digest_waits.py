@@ -19,7 +19,7 @@ from typing import Final
 
 from watchtower.core import indexes
 from watchtower.core.alerting.delivery import FALLBACK_AFTER_S, TOGETHER_MAX_S
-from watchtower.core.alerting.problems import interval_s
+from watchtower.core.alerting.flapping import interval_s
 from watchtower.core.ledger import outbox
 from watchtower.core.ledger.digests import MEMBERS_MAX, is_part
 from watchtower.core.model import ChannelRow, NoticeKind, Notification, Severity, State

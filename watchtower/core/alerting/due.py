@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from watchtower.core.alerting import (
     assignment,
     escalation,
+    flapping,
     groups,
     holds,
     incidents,
@@ -31,8 +32,6 @@ from watchtower.core.model import CLOCKS_DIFFER_S, DOWN_FOR_SOME, Incident, Leve
 def is_polled(context: Context, subject: str) -> bool:
     """True if the subject may need a command at any time."""
     incident, items = context.state.open_incident(subject), notifications_by_subject(context).get(subject, [])
-    if incident and incident.is_flapping and (context.settings.alerting.flap or not incident.course):
-        return True  # its changes are counted in a window that moves
     if incident and alternated_wall(incident) is not None:
         return True
     held = context.view.held_verdicts.get(subject)
@@ -40,7 +39,7 @@ def is_polled(context: Context, subject: str) -> bool:
         return True
     if incident and held and held.level is not Level.DOWN and held.verdict.counts.get(Opinion.DOWN):
         is_known = incident.course and DOWN_FOR_SOME in incident.course.failing_conditions
-        if not (is_known or problems.is_down(incident)):
+        if not (is_known or held.verdict.fails_some_requests or problems.is_down(incident)):
             return True  # those votes are news once they have lasted
     if incident and _cause_due_in_s(context, incident) <= 0:
         return True
@@ -72,9 +71,8 @@ def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
     yield restored.wait_s(context, incident)
     if problem := incident.problem:
         yield problem.ends_wall - now_wall
-        yield problems.notes_probe_wall(incident.service, problem, context.settings) - now_wall
         yield problems.warns_wall(incident.service, problem, context.settings) - now_wall
-        yield problems.settles_wall(incident.service, problem, context.settings) - now_wall
+        yield flapping.rings_wall(incident, problem, context.settings) - now_wall
     if incident.grouped:
         yield muting.limit_wall(context, incident) - now_wall
     if incident.muted:

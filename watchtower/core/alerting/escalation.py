@@ -34,7 +34,7 @@ class FollowUp(Struct, frozen=True):
 
 
 def first_alert(context: Context, incident: Incident, items: list[Notification]) -> Notification | None:
-    """The first alert of the incident's problem since it has settled, at its current severity or higher.
+    """The first alert of the incident's problem since its last ring, at its current severity or higher.
 
     If all alerts were retracted and only a follow-up remains, no new alert is sent, so the latest retracted
     alert counts.
@@ -44,7 +44,7 @@ def first_alert(context: Context, incident: Incident, items: list[Notification])
         item
         for item in of_problem(incident, items)
         if item.notice.severity.rank <= incident.severity.rank
-        and not (item.is_held or (problem and incidents.has_settled_since(problem, item.notice)))
+        and not (item.is_held or (problem and incidents.has_rung_since(problem, item.notice)))
     ]
     standing = [item for item in severe if outbox.is_standing_alert(context.state, item)]
     alerts = [item for item in standing if not item.kind.is_follow_up]

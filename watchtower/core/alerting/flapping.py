@@ -1,86 +1,78 @@
-"""Flap detection by a count: a subject that changes too often is announced once, and muted until it settles.
+"""A subject that keeps failing is one problem, and a relapse that lasts rings. This file has the numbers.
 
-This is the rule for incidents without a course: alerts from Prometheus, and all incidents without a majority.
-problems.py has the rule for the others.
+The invariant: people hear of its end only after a wait without a failure, and no failure within that wait
+goes on for long without a ring. Only problems that somebody was alerted of count.
+
+Example, with a probe every 30 s: a shop is down at 10:00, 10:10 and 10:20, for a minute each. Each time is
+alerted, but the third end is due only at 10:26. The shop dies at 10:24. That gets a quiet note, and rings at
+10:26. If it recovers and dies again, that rings after four minutes.
 """
 
 from __future__ import annotations
 
+import math
+from collections.abc import Sequence
 from typing import Final
 
-from watchtower.core.alerting.context import Context, notifications_of
-from watchtower.core.ledger import outbox
-from watchtower.core.model import Incident, Level, Muted, MuteReason, NoticeKind
-from watchtower.core.rules.chaos_builtin import wanted_fault
-from watchtower.core.settings import Flap, Settings
+from watchtower.core.model import Incident, Problem, ProblemEnd
+from watchtower.core.settings import Service, Settings
+from watchtower.core.targets import HeartbeatTarget, PeerTarget
 
-WINDOW_MIN_S: Final = 300.0
-"""The shortest window of flap detection."""
-LASTING_PROBES: Final = 4
-"""Being down for this many intervals, within the two bounds below, is an outage and ends the flapping."""
+INTERVAL_MAX_S: Final = 60.0
+UNPROBED_INTERVAL_S: Final = 30.0
+"""The interval of all that is not a probed service."""
+MEMORY_INTERVALS: Final = 60
+WAIT_INTERVALS: Final = 10
+FIRST_WAIT_MAX_S: Final = 300.0
+WAIT_MAX_S: Final = 1_800.0
+LASTING_INTERVALS: Final = 4
 LASTING_MIN_S: Final = 60.0
-LASTING_MAX_S: Final = 600.0
-_INTERVAL_S: Final = 30.0
-"""The probe interval that is assumed for subjects that are not services."""
+LASTING_MAX_S: Final = 900.0
 
 
-def flap_of(settings: Settings) -> Flap:
-    """The numbers of the count."""
-    return settings.alerting.flap or Flap()
-
-
-def flap_window_s(subject: str, settings: Settings) -> float:
-    """How long a state change of `subject` counts towards flapping."""
-    return max(WINDOW_MIN_S, flap_of(settings).window * _interval_s(subject, settings))
-
-
-def _interval_s(subject: str, settings: Settings) -> float:
+def probed(subject: str, settings: Settings) -> Service | None:
+    """The subject's service, unless that is a job or a peer."""
     service = settings.services.get(subject)
-    return service.interval_s if service else _INTERVAL_S
+    return None if service is None or isinstance(service.target, HeartbeatTarget | PeerTarget) else service
 
 
-def starts_flapping(context: Context, subject: str) -> bool:
-    """True if `subject` has changed state too often, counting the incident that is about to open."""
-    fault = wanted_fault(context.state, context.settings)
-    if fault is not None and subject in (fault.subject, fault.outage):
-        return False  # otherwise an experiment would fail when it is repeated
-    flap = flap_of(context.settings)
-    return _recent_changes(context, subject) + 1 >= flap.high * flap.window
+def interval_s(subject: str, settings: Settings) -> float:
+    """The interval by which the waits of a subject are measured."""
+    service = probed(subject, settings)
+    return min(service.interval_s, INTERVAL_MAX_S) if service else UNPROBED_INTERVAL_S
 
 
-def has_settled(context: Context, incident: Incident) -> bool:
-    """True if a flapping subject has rarely changed state of late, or is down continuously."""
-    flap = flap_of(context.settings)
-    is_calm = _recent_changes(context, incident.service) < flap.low * flap.window
-    return is_calm or _is_lasting_outage(context, incident.service)
+def memory_s(subject: str, settings: Settings) -> float:
+    """For how long a problem that has ended counts."""
+    return MEMORY_INTERVALS * interval_s(subject, settings)
 
 
-def _is_lasting_outage(context: Context, subject: str) -> bool:
-    """True if the subject has been down for several probes in a row, which is an outage and not flapping."""
-    held = context.view.held_verdicts.get(subject)
-    if held is None or held.level is not Level.DOWN:
-        return False
-    lasting_s = LASTING_PROBES * _interval_s(subject, context.settings)
-    return context.now.boot - held.since_boot >= min(max(lasting_s, LASTING_MIN_S), LASTING_MAX_S)
+def first_wait_s(its_interval_s: float) -> float:
+    """The wait before any doubling. A failed probe that is not confirmed prolongs a wait by this."""
+    return min(WAIT_INTERVALS * its_interval_s, FIRST_WAIT_MAX_S)
 
 
-def _recent_changes(context: Context, subject: str) -> int:
-    """The state changes within the window, except those that a wrong clock put in the future."""
-    now_wall = context.now.wall
-    since_wall = now_wall - flap_window_s(subject, context.settings)
-    return sum(since_wall < turn <= now_wall for turn in context.state.service(subject).turns)
+def wait_s(subject: str, since_wall: float, earlier: Sequence[ProblemEnd], settings: Settings) -> float:
+    """The wait of a problem that begins at `since_wall`, after the `earlier` of its kind; 0 if isolated."""
+    if not earlier:
+        return 0.0
+    last, within_s = earlier[-1], memory_s(subject, settings)
+    if last.wait_s and since_wall - last.at_wall <= within_s:
+        return min(2 * last.wait_s, WAIT_MAX_S)
+    is_third = len(earlier) > 1 and since_wall - earlier[-2].since_wall <= within_s
+    its_interval_s = interval_s(subject, settings)
+    return first_wait_s(its_interval_s) if is_third or since_wall - last.at_wall <= its_interval_s else 0.0
 
 
-def flapping_mute(context: Context, incident: Incident) -> Muted | None:
-    """Mute a flapping incident once the flapping has been announced."""
-    if incident.course or not incident.is_flapping or not is_flapping_announced(context, incident):
-        return None
-    return Muted(why=MuteReason.FLAPPING, text="flapping, the next notification follows when it is stable")
+def rings_wall(incident: Incident, problem: Problem, settings: Settings) -> float:
+    """When the problem's present failure rings if it lasts; infinite if it does not.
 
-
-def is_flapping_announced(context: Context, incident: Incident) -> bool:
-    """True if a notification that the incident is flapping is queued or sent."""
-    items = notifications_of(context, incident)
-    return any(
-        item.kind is NoticeKind.FLAPPING and outbox.is_standing_alert(context.state, item) for item in items
-    )
+    It does not ask whether there was an earlier acknowledgement: one given at the pager never reaches us.
+    """
+    is_relapse = problem.failures > 1 and not problem.well_wall
+    is_acknowledged = incident.ack is not None and incident.ack.at_wall > problem.failed_wall
+    if not is_relapse or problem.has_rung or is_acknowledged or incident.muted:
+        return math.inf
+    first_s = max(LASTING_MIN_S, LASTING_INTERVALS * interval_s(incident.service, settings))
+    doubled_s = math.ldexp(first_s, min(problem.rings, 4))  # four doublings always reach the limit
+    return problem.failed_wall + min(doubled_s, LASTING_MAX_S)

@@ -105,11 +105,7 @@ def still_firing(state: State, key: str, channel: str, silences: Silences) -> li
     return [
         item
         for number, item in latest.items()
-        if (
-            (incident := state.incidents[number]).muted is None
-            or (incident.is_flapping and not incident.course)
-        )
-        and not silences.matching(incident)
+        if (incident := state.incidents[number]).muted is None and not silences.matching(incident)
     ]
 
 

@@ -139,7 +139,7 @@ def _past_outages(context: Context, name: str) -> list[tuple[float, float]]:
         return outages
     if not incident.is_open and incident.close_cause is not CloseCause.RECOVERED:
         return []
-    # The row lacks the outages that do not count towards flapping.
+    # The row lacks the outages of experiments, and those that a cause has explained.
     latest = last_period(incident, Level.DOWN)
     if latest is None:
         return outages
@@ -198,7 +198,7 @@ def is_prolonged(context: Context, incident: Incident) -> bool:
     is_held = incident.muted is not None and incident.muted.why is MuteReason.HELD and not incident.grouped
     if not is_held:
         return False
-    began_wall = muting.worsened_wall(context, incident) if incident.course else None
+    began_wall = muting.worsened_wall(context, incident)
     is_late = context.now.wall - (began_wall or incident.opened_wall) > context.settings.alerting.usual_hold_s
     return is_late and not of_problem(incident, notifications_of(context, incident))
 
@@ -394,7 +394,7 @@ def _awaits_incident(context: Context, name: str) -> bool:
     incident, level = context.state.open_incident(name), _level(context, name)
     if level is None or incidents.move(None, level) is not Move.OPENED:
         return False
-    return incident is None or muting.is_worse(incident.level, level, incident)
+    return incident is None or muting.is_worse(incident.level, level)
 
 
 def _level(context: Context, name: str) -> Level | None:

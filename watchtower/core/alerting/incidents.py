@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import announce, flapping, groups, holds, pagers, problems, routing
+from watchtower.core.alerting import adoption, announce, groups, holds, pagers, problems, routing
 from watchtower.core.alerting.context import (
     Context,
     agreed_finding,
@@ -29,6 +29,7 @@ from watchtower.core.alerting.context import (
     with_problem,
 )
 from watchtower.core.alerting.next_message import next_messages
+from watchtower.core.alerting.shown import by_channel
 from watchtower.core.commands import Close, Command, Draft, Open, OutageEnd, Shift
 from watchtower.core.ledger import incidents, outbox, timeline
 from watchtower.core.ledger.incidents import Move
@@ -62,8 +63,9 @@ UPLINK_BACK_S: Final = 15.0
 """Peers that share an uplink report its loss, and its return, within these times of each other."""
 CLUSTER_DRAFTS_MAX: Final = 10
 """Each draft repeats the reason, which for the cluster may be a long list. announce.py notifies the rest."""
-_LEFT_TO_LATER_PASS: Final = (NoticeKind.FIRING, NoticeKind.CHANGED)
-"""A first alert may have to wait for a cause, and a finding counts once the ledger shows that it persists."""
+_LEFT_TO_LATER_PASS: Final = (NoticeKind.FIRING, NoticeKind.CHANGED, NoticeKind.RESOLVED, NoticeKind.EASED)
+"""A first alert may have to wait for a cause, and a finding counts once the ledger shows that it persists.
+A program's recovery is sent even if the incident is muted."""
 
 
 class Ending(StrEnum):
@@ -134,34 +136,13 @@ def _transition(context: Context, subject: str, held: HeldVerdict) -> Command | 
         must_open = incidents.move(None, held.level) is not None and _is_stable(subject, held, context.now)
         is_deferred = must_open and may_share_lost_uplink(context, subject, held)
         return _open(context, subject, held) if must_open and not is_deferred else None
-    is_stable = _is_stable(subject, held, context.now)
-    if problems.applies(context, subject):
-        return _of_course(context, incident, held, is_stable=is_stable)
-    return _without_course(context, incident, held, is_stable=is_stable)
-
-
-def _without_course(
-    context: Context, incident: Incident, held: HeldVerdict, *, is_stable: bool
-) -> Command | None:
-    """The transition of an incident to which problems.py does not apply."""
-    if incident.is_flapping:
-        return _of_flapping(context, incident, held) if is_stable else None
-    move = incidents.move(incident.level, held.level)
-    if move is not None and is_stable:
-        return _of_move(context, incident, held, move)
-    if _has_other_finding(context, incident, held) or _is_confirmed_now(incident, held):
-        return _shift(context, incident, held)  # announce.py sends the notification, if one is due
-    if is_certificate(incident.service) and move is None and held.verdict.reason != incident.reason:
-        return _shift(context, incident, held)  # other services use it, or it has expired
-    return None
-
-
-def _of_course(context: Context, incident: Incident, held: HeldVerdict, *, is_stable: bool) -> Command | None:
-    """The transition of an incident to which problems.py applies."""
-    if not incident.course:
+    if adoption.is_due(incident):
         return _adoption(context, incident)
-    if not is_stable:
-        return None
+    return _of_open(context, incident, held) if _is_stable(subject, held, context.now) else None
+
+
+def _of_open(context: Context, incident: Incident, held: HeldVerdict) -> Command | None:
+    """The transition of an open incident, given a status that has held."""
     status = problems.status_of(context, incident, held)
     is_milder = incidents.move(incident.level, status.level) is Move.EASED
     is_new_outage = status.is_outage and not problems.is_down(incident)
@@ -175,18 +156,21 @@ def _of_course(context: Context, incident: Incident, held: HeldVerdict, *, is_st
     if (
         problem
         and problem.well_wall
-        and (problems.has_ended(problem, context.now.wall) or holds.is_prolonged(context, incident))
+        and (problems.has_ended(problem, status, context.now.wall) or holds.is_prolonged(context, incident))
     ):
         return _end(context, incident, held, status, problem)
     is_same = (status.level, course) == (incident.level, incident.course)
-    if is_same and not (_has_other_finding(context, incident, held) or _is_confirmed_now(incident, held)):
+    # Other services may use a certificate now, or it has expired.
+    has_other_reason = is_certificate(incident.service) and held.verdict.reason != incident.reason
+    has_news = has_other_reason or _has_other_finding(context, incident, held)
+    if is_same and not (has_news or _is_confirmed_now(incident, held)):
         return None
     return _shift_course(context, incident, status, course)
 
 
 def _adoption(context: Context, incident: Incident) -> Shift:
-    """Give an incident of an earlier command version its course, and change nothing else."""
-    course = problems.adopted(context, incident)
+    """Give an incident of an earlier release its course, and change nothing else."""
+    course = adoption.course_of(context, incident)
     content = replace(
         notice_of(context, incident),
         reason=incident.reason,
@@ -209,7 +193,10 @@ def _end(
     unsent = _held_alerts(context, incident)
     if status.level is Level.UP:
         verdict = _after_flapping(held.verdict) if incident.is_flapping else held.verdict
-        return replace(_close(context, incident, verdict, problem), unsent=unsent or UNSET)
+        warning = incident.course.warning if incident.course and problem.number else None
+        counted = problems.counted_ends(context, incident, problem, warning)
+        close = _close(context, incident, verdict, problem)
+        return replace(close, unsent=unsent or UNSET, counted=counted or UNSET)
     course = problems.after_outage(context, incident, problem, status)
     shift, _ = _shift_and_notice(context, incident, status, course)
     content = Notice(
@@ -224,7 +211,8 @@ def _end(
     end = OutageEnd(
         notice=with_problem(content, problem) if context.settings.alerting.resolved else None,
         unsent=unsent,
-        declined=_channels_without_recovery(context, incident, items),
+        declined=_channels_without_recovery(context, incident, items, NoticeKind.RESOLVED, NoticeKind.EASED),
+        counted=problems.counted_ends(context, incident, problem) or UNSET,
     )
     shift = replace(shift, end=end)
     return replace(
@@ -258,6 +246,8 @@ def _shift_and_notice(
     """The command, without alerts, that moves the incident to that status and course, and its notice."""
     moved = replace(incident, level=status.level, severity=status.severity, course=course)
     content, problem = notice_of(context, moved), moved.problem
+    if status.verdict.fails_some_requests and status.level is incident.level:
+        content = replace(content, reason=incident.reason)  # each new count would be a line in the timeline
     is_flapping = problem is not None and problem.is_flapping
     return replace(_shift_to(context, incident, content), is_flapping=is_flapping, course=course), content
 
@@ -284,14 +274,6 @@ def _drafts_behind_outage(context: Context, incident: Incident, course: Course) 
     return _drafts(
         context, warned, {one.channel: one.kind for one in messages}, number, notice_of(context, warned)
     )
-
-
-def _of_move(context: Context, incident: Incident, held: HeldVerdict, move: Move) -> Command | None:
-    if move is Move.RESOLVED:
-        close = _close(context, incident, held.verdict)
-        return replace(close, unsent=_held_alerts(context, incident) or UNSET)
-    is_unproven = move is Move.EASED and _lacks_votes(context, incident, held)
-    return None if is_unproven else _shift(context, incident, held)
 
 
 def _is_after_effect(context: Context, subject: str, held: HeldVerdict) -> bool:
@@ -329,17 +311,6 @@ def _is_confirmed_now(incident: Incident, held: HeldVerdict) -> bool:
         return False
     is_same = held.verdict.level is incident.level and bool(held.verdict.counts)
     return is_same and not held.verdict.meaning.is_unconfirmed
-
-
-def _of_flapping(context: Context, incident: Incident, held: HeldVerdict) -> Command | None:
-    """A flapping incident follows the statuses without notifications until it has settled."""
-    if held.level is Level.UNKNOWN:
-        return None
-    if not flapping.has_settled(context, incident):
-        return None if held.level is incident.level else _shift(context, incident, held)
-    if held.level is Level.UP:
-        return _close(context, incident, _after_flapping(held.verdict))
-    return _shift(context, incident, held, has_settled=True)
 
 
 def _after_flapping(verdict: Verdict) -> Verdict:
@@ -390,13 +361,9 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
         severity=content.severity,
         alert=(state.alerts or {}).get(subject, UNSET),
     )
-    if problems.applies(context, subject):
-        incident = replace(incident, course=problems.first(context, incident))
-        incident = replace(incident, is_flapping=bool(incident.problem and incident.problem.is_flapping))
-        content = with_problem(content, incident.problem)
-    elif flapping.starts_flapping(context, subject):
-        # Muting an alert that feeds a dead man's switch would make the switch fire.
-        incident = replace(incident, is_flapping=not routing.feeds_channel(context, incident))
+    incident = replace(incident, course=problems.first(context, incident))
+    incident = replace(incident, is_flapping=bool(incident.problem and incident.problem.is_flapping))
+    content = with_problem(content, incident.problem)
     why = announce.mute_reason(context, incident)
     drafts: tuple[Draft, ...] = ()
     if why is None:
@@ -423,15 +390,6 @@ def _open(context: Context, subject: str, held: HeldVerdict) -> Open:
     )
 
 
-def _shift(context: Context, incident: Incident, held: HeldVerdict, *, has_settled: bool = False) -> Shift:
-    """Move an incident without a course to the status of `held`."""
-    content = notice(context, incident.service, held.level, held.verdict, incident.since_wall)
-    is_flapping = incident.is_flapping and not has_settled
-    shifted = replace(incident, level=held.level, severity=content.severity, is_flapping=is_flapping)
-    drafts = _shift_drafts(context, incident, shifted, content)
-    return replace(_shift_to(context, incident, content), is_flapping=is_flapping, drafts=drafts)
-
-
 def _shift_to(context: Context, incident: Incident, content: Notice) -> Shift:
     state = context.state
     return Shift(
@@ -454,7 +412,7 @@ def _shift_to(context: Context, incident: Incident, content: Notice) -> Shift:
 def _shift_drafts(context: Context, before: Incident, after: Incident, content: Notice) -> tuple[Draft, ...]:
     """The messages that a change of the incident calls for. announce.py sends those that were due anyway."""
     items = notifications_of(context, after)
-    if not items or after.awaits_end or announce.mute_reason(context, after) is not None:
+    if not items or announce.mute_reason(context, after) is not None:
         return ()
     messages = [one for one in next_messages(context, after, items) if one.kind not in _LEFT_TO_LATER_PASS]
     due_anyway = next_messages(context, before, items) if messages else ()
@@ -496,7 +454,8 @@ def _close(context: Context, incident: Incident, verdict: Verdict, problem: Prob
         and (incident.course.ended or _is_part_of(problem, incident, context.now.wall))
     ):
         content = replace(content, severity=problem.severity, problem=problem)
-    declined = _channels_without_recovery(context, incident, notifications_of(context, incident))
+    items = notifications_of(context, incident)
+    declined = _channels_without_recovery(context, incident, items, NoticeKind.RESOLVED)
     return Close(
         epoch=state.lease.epoch,
         gen=state.config.gen,
@@ -543,13 +502,16 @@ def _held_alerts(context: Context, incident: Incident) -> tuple[Draft, ...]:
 
 
 def _channels_without_recovery(
-    context: Context, incident: Incident, items: list[Notification]
+    context: Context, incident: Incident, items: list[Notification], *had: NoticeKind
 ) -> tuple[str, ...]:
-    """The channels that want no recovery for any of these alerts of the incident."""
+    """The channels that want no recovery for any of these alerts, or have `had` one of these kinds since."""
+    alerts = [item for item in items if item.kind.is_alert]
     wanting = {
-        item.channel for item in items if routing.wants_recovery(context, incident, item.channel, item.notice)
+        one.channel for one in alerts if routing.wants_recovery(context, incident, one.channel, one.notice)
     }
-    return tuple(sorted({item.channel for item in items} - wanting))
+    everywhere = by_channel(context.state, items) if len(alerts) < len(items) else {}
+    ended = {name for name, shown in everywhere.items() if shown.last_end and shown.last_end.kind in had}
+    return tuple(sorted({item.channel for item in alerts} - (wanting - ended)))
 
 
 def orphans(context: Context) -> Iterator[Command]:

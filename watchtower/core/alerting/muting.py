@@ -343,12 +343,7 @@ def _unwanted_digest(state: State, settings: Settings, digest: Notification, act
 def _recorded_reason(state: State, member: Notification) -> str:
     incident = state.incidents.get(member.incident)
     why = incident.muted if incident else None
-    return "" if why is None or is_exempt(member.kind, why) else why.text
-
-
-def is_exempt(kind: NoticeKind, why: Muted) -> bool:
-    """True for what is sent despite `why`: recoveries, and the notice that an incident is flapping."""
-    return kind.is_end or (kind is NoticeKind.FLAPPING and why.why is MuteReason.FLAPPING)
+    return "" if why is None or member.kind.is_end else why.text
 
 
 def stops_when_acknowledged(item: Notification, settings: Settings) -> bool:
@@ -509,17 +504,15 @@ def _by_acknowledgement(context: Context, incident: Incident) -> Muted | None:
 def worsened_wall(context: Context, incident: Incident) -> float | None:
     """When the incident last got worse, if it has. That is now if the ledger has yet to record it."""
     recorded = context.state.incidents.get(incident.number, incident)
-    if is_worse(recorded.level, incident.level, incident):
+    if is_worse(recorded.level, incident.level):
         return context.now.wall
     steps = pairwise(reversed(incident.timeline))
-    return next(
-        (step.at_wall for step, before in steps if is_worse(before.level, step.level, incident)), None
-    )
+    return next((step.at_wall for step, before in steps if is_worse(before.level, step.level)), None)
 
 
-def is_worse(before: Level, after: Level, incident: Incident) -> bool:
+def is_worse(before: Level, after: Level) -> bool:
     """True for a worse status, and if a service that is flapping fails again."""
-    is_relapse = bool(incident.course) and before is Level.UP and after is not Level.UP
+    is_relapse = before is Level.UP and after is not Level.UP
     return is_relapse or incidents.move(before, after) is Move.WORSENED
 
 

@@ -8,7 +8,7 @@ one in the ledger (announce.py). The table says *what* is sent. These say *when*
 
     reminders.times_of    whether and when a channel is reminded
     escalation.py         when each step is due
-    problems.py           when an outage or a warning has ended; `apply` then makes the recoveries
+    problems.py           when an outage or a warning has ended for people; `apply` then makes the recoveries
     announce.mute_reason  when nothing is sent
 
 Digests and groups only delay and combine what was decided here.
@@ -28,7 +28,7 @@ from watchtower.core.alerting.shown import Shown, shown_on
 from watchtower.core.alerting.wanted import FollowUps, Wanted, channels_to_update
 from watchtower.core.ledger import incidents
 from watchtower.core.ledger.incidents import Move
-from watchtower.core.model import Flapping, Incident, NoticeKind, Notification
+from watchtower.core.model import Incident, Level, NoticeKind, Notification
 from watchtower.core.records.certificates import is_certificate
 from watchtower.core.verdicts import unknown
 
@@ -36,7 +36,9 @@ from watchtower.core.verdicts import unknown
 class Reason(Enum):
     """Why a channel gets a message, in the order of the table."""
 
-    STARTS_FLAPPING = auto()
+    RECOVERED = auto()
+    OUTAGE_ENDED = auto()
+    SOME_REQUESTS_FAIL = auto()
     NOBODY_KNOWS = auto()
     ALERT_WITHDRAWN = auto()
     CHANNEL_REMOVED = auto()
@@ -47,6 +49,7 @@ class Reason(Enum):
     ROUTED_BY_WORSENING = auto()
     ALERT_MISSED = auto()
     CAME_ON_DUTY = auto()
+    FAILS_AGAIN = auto()
     RELAPSE_LASTS = auto()
     PEER_HEALTHY_AGAIN = auto()
     OTHER_PROBLEM = auto()
@@ -69,15 +72,35 @@ class Message(Struct, frozen=True):
     follow_up: FollowUp | None = None
 
 
-def _is_flapping_by_count(wanted: Wanted) -> bool:
-    return wanted.incident.is_flapping and not wanted.incident.course
+def _awaits_recovery(alert: Notification, wanted: Wanted) -> bool:
+    """True for a program that has yet to get the recovery of an outage, for which people wait."""
+    return wanted.follows_each_failure(alert) and not wanted.has_had_end and wanted.wants_recovery(alert)
+
+
+def _has_recovered(alert: Notification, wanted: Wanted) -> bool:
+    return wanted.incident.level is Level.UP and _awaits_recovery(alert, wanted)
+
+
+def _has_outage_ended(alert: Notification, wanted: Wanted) -> bool:
+    return bool(alert.outage_number) and _awaits_recovery(alert, wanted)
+
+
+def _fails_some_requests(alert: Notification, wanted: Wanted) -> bool:
+    return wanted.fails_some_requests and _has_relapsed(alert, wanted)
+
+
+def _fails_again(alert: Notification, wanted: Wanted) -> bool:
+    if not wanted.follows_each_failure(alert):
+        return False
+    now, then = wanted.incident.problem, alert.notice.problem
+    is_same_outage = 0 < wanted.incident.outage_number == alert.outage_number
+    has_failed = is_same_outage and now is not None and now.failures > (then.failures if then else 1)
+    return has_failed or wanted.has_had_end
 
 
 def _has_lasted(alert: Notification, wanted: Wanted) -> bool:
     problem = wanted.incident.problem
-    if problem is None:
-        return alert.kind is NoticeKind.FLAPPING and not wanted.incident.is_flapping
-    return incidents.has_settled_since(problem, alert.notice)
+    return problem is not None and incidents.has_rung_since(problem, alert.notice)
 
 
 def _is_other_problem(alert: Notification, wanted: Wanted) -> bool:
@@ -110,8 +133,8 @@ def _is_healthy_again(alert: Notification, wanted: Wanted) -> bool:
 
 
 def _has_relapsed(alert: Notification, wanted: Wanted) -> bool:
-    now, then = (one.flapping if one else None for one in (wanted.incident.problem, alert.notice.problem))
-    return now is Flapping.RELAPSED and then is not Flapping.RELAPSED
+    now, then = (bool(one and one.has_relapsed) for one in (wanted.incident.problem, alert.notice.problem))
+    return now and not then and not (alert.outage_number and wanted.follows_each_failure(alert))
 
 
 def _has_addition(alert: Notification, wanted: Wanted) -> bool:
@@ -130,10 +153,16 @@ def _has_lost_channel(_shown: Shown, wanted: Wanted) -> bool:
 _AS_THE_OTHERS: Final = None
 """The kind of the alert that the other channels got."""
 
+_AlertRules = tuple[tuple[Callable[[Notification, Wanted], bool], Reason, NoticeKind], ...]
+
+IF_AN_OUTAGE_AWAITS_ITS_END: Final[_AlertRules] = (
+    (_has_recovered, Reason.RECOVERED, NoticeKind.RESOLVED),
+    (_has_outage_ended, Reason.OUTAGE_ENDED, NoticeKind.EASED),
+    (_fails_some_requests, Reason.SOME_REQUESTS_FAIL, NoticeKind.FLAPPING),
+)
 IF_IT_SHOWS_NOTHING: Final[
     tuple[tuple[Callable[[Shown, Wanted], object], Reason, NoticeKind | None], ...]
 ] = (
-    (lambda _, wanted: _is_flapping_by_count(wanted), Reason.STARTS_FLAPPING, NoticeKind.FLAPPING),
     (lambda _, wanted: not wanted.alerts_elsewhere, Reason.NOBODY_KNOWS, NoticeKind.FIRING),
     (lambda shown, _: shown.is_withdrawn, Reason.ALERT_WITHDRAWN, NoticeKind.FIRING),
     (_has_lost_channel, Reason.CHANNEL_REMOVED, NoticeKind.FIRING),
@@ -143,7 +172,8 @@ IF_IT_SHOWS_NOTHING: Final[
     (lambda _, wanted: wanted.missed_alert, Reason.ALERT_MISSED, _AS_THE_OTHERS),
     (lambda _, wanted: wanted.has_come_on_duty, Reason.CAME_ON_DUTY, NoticeKind.FIRING),
 )
-IF_IT_SHOWS_AN_ALERT: Final[tuple[tuple[Callable[[Notification, Wanted], bool], Reason, NoticeKind], ...]] = (
+IF_IT_SHOWS_AN_ALERT: Final[_AlertRules] = (
+    (_fails_again, Reason.FAILS_AGAIN, NoticeKind.FIRING),
     (_has_lasted, Reason.RELAPSE_LASTS, NoticeKind.SETTLED),
     (_is_healthy_again, Reason.PEER_HEALTHY_AGAIN, NoticeKind.CHANGED),
     (_is_other_problem, Reason.OTHER_PROBLEM, NoticeKind.WORSENED),
@@ -163,18 +193,26 @@ IF_IT_HAS_NO_NEWS: Final[tuple[tuple[Callable[[Wanted], FollowUp | None], Reason
 def next_message(shown: Shown, wanted: Wanted) -> Message | None:
     """The message that brings the channel up to date, if it needs one."""
     channel, alert = wanted.channel, shown.latest
+    if wanted.incident.awaits_end:
+        is_told = wanted.gets_news and wanted.incident.outage_number
+        return _by_first_rule(IF_AN_OUTAGE_AWAITS_ITS_END, alert, wanted) if alert and is_told else None
     if wanted.gets_news and alert is None:
         for applies, reason, kind in IF_IT_SHOWS_NOTHING:
             if applies(shown, wanted):
                 missed = None if kind else wanted.missed_alert
                 return Message(channel, reason, missed.kind if missed else kind or NoticeKind.FIRING)
-    elif wanted.gets_news and alert:
-        for is_news, reason, kind in IF_IT_SHOWS_AN_ALERT:
-            if is_news(alert, wanted):
-                return Message(channel, reason, kind)
+    elif wanted.gets_news and alert and (news := _by_first_rule(IF_IT_SHOWS_AN_ALERT, alert, wanted)):
+        return news
     for due, reason, kind in IF_IT_HAS_NO_NEWS:
         if (follow_up := due(wanted)) and not shown.has_message(follow_up.id):
             return Message(channel, reason, kind, follow_up)
+    return None
+
+
+def _by_first_rule(rules: _AlertRules, alert: Notification, wanted: Wanted) -> Message | None:
+    for applies, reason, kind in rules:
+        if applies(alert, wanted):
+            return Message(wanted.channel, reason, kind)
     return None
 
 

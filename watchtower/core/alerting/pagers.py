@@ -1,7 +1,7 @@
 """Chooses the page for an alert to an on-call service, where an event for an open page notifies nobody.
 
 So an alert that must wake somebody gets an extra page: when the incident is more severe than ever before on
-that channel, at an escalation step, when flapping has settled, and when the incident's key has been used for
+that channel, at an escalation step, when a relapse has lasted, and when the incident's key has been used for
 another problem or by another channel of the same service. All other alerts go to the latest of the
 incident's most severe pages. ledger/pagers.py closes the pages.
 
@@ -135,7 +135,7 @@ def _page(context: Context, incident: Incident, new: _Alert, items: list[Notific
     }
     usable = [alert for alert in earlier if _extra_or_first(alert.page) not in stale]
     occasion = _occasion(new, usable or earlier)
-    if new.kind is NoticeKind.SETTLED and incident.course and _is_first_recipient(context, incident, new):
+    if new.kind is NoticeKind.SETTLED and _is_first_recipient(context, incident, new):
         occasion = "settled"
     if usable and not occasion:
         latest = min(reversed(usable), key=lambda alert: alert.notice.severity.rank)

@@ -5,30 +5,25 @@ The status of an incident is always exact. Its `Course` decides about its messag
 1. An incident has at most one open outage, and one warning. Each has its own start, alerts, pages, escalation
    and acknowledgement. Messages are about the outage while one is open, and else about the warning.
 2. What people were told covers that problem, its worst status and its failing conditions, and no more. A new
-   outage, a worse status, another condition and a failure that lasts after flapping are news. So is a
-   failure of an outage for which the acknowledgement was not given.
+   outage, a worse status, another condition and a relapse that lasts are news. So is a failure of an outage
+   for which the acknowledgement was not given.
 3. A problem stays open until it has not failed for its wait. A failure within the wait is the same problem.
-   During the wait the escalation stands still, and only the news of a warning is sent.
+   During the wait the escalation stands still.
 
         the problem                      waits for
-        is flapping                      twice the longest gap between its failures, within bounds
-        is an outage, a warning remains  one interval, if somebody has been told of it
+        was muted throughout             nothing
+        keeps failing (flapping.py)      its `wait_s`, and the first wait after any failed probe
+        is an outage, a warning remains  one interval
         any other                        nothing
 
-   An outage that leaves a warning waits for nothing if it was muted throughout.
-4. A problem is flapping if it begins within one interval of a recovery, or is the third within 60 intervals.
-   So is an outage whose probes keep failing, confirmed or not. It ends four intervals after the last of those
-   at the earliest. With `alerting.flap`, only the count of changes decides about flapping, and its wait.
-
 Everything here computes the next course. incidents.py proposes it, ledger/incidents.py ends pages and
-acknowledgements accordingly, and announce.py sends the news.
+acknowledgements accordingly, and next_message.py has the messages.
 """
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from itertools import pairwise
 from typing import Final
 
 from msgspec import Struct
@@ -36,44 +31,38 @@ from msgspec.structs import replace
 
 from watchtower.core.alerting import flapping, routing
 from watchtower.core.alerting.context import Context, notifications_of, severity, severity_now
-from watchtower.core.history.downtime import down_periods
+from watchtower.core.alerting.flapping import interval_s, probed
 from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     CLOCKS_DIFFER_S,
     DOWN_FOR_SOME,
+    DRILL_PREFIX,
+    SOME_REQUESTS_FAIL,
     Course,
-    Flapping,
     Incident,
     Level,
-    NoticeKind,
     Notification,
     Opinion,
     Problem,
+    ProblemEnd,
     Severity,
+    State,
+    Verdict,
 )
 from watchtower.core.records.chaos import RunOutcome
 from watchtower.core.rules import placement
-from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT, Service, Settings
-from watchtower.core.targets import HeartbeatTarget, PeerTarget
+from watchtower.core.settings import Settings
 from watchtower.core.verdicts import evaluate, quorum
 from watchtower.core.view import HeldVerdict
 
-INTERVAL_MAX_S: Final = 60.0
-UNPROBED_INTERVAL_S: Final = 30.0
-"""The interval of heartbeats, peers and channels."""
-MEMORY_INTERVALS: Final = 60
-MEMORY_MIN_S: Final = 300.0
-"""Within these, the third failure is flapping, and a condition that fails again is no news."""
-WAIT_MIN_INTERVALS: Final = 4
-WAIT_MAX_S: Final = 1_800.0
-LASTING_INTERVALS: Final = 4
-LASTING_MIN_S: Final = 60.0
-"""A failure that lasts this long settles the flapping."""
+CONDITION_MEMORY_MIN_S: Final = 300.0
+"""A condition that fails again within this time, or within `flapping.memory_s`, is no news."""
 AFTER_EXPERIMENT_S: Final = 30.0
 """A failure that is confirmed this soon after an experiment is still put down to it."""
 ENDED_KEPT: Final = 5
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
+_NO_VERDICT: Final = Verdict(level=None, reason="")
 
 
 class Status(Struct, frozen=True, kw_only=True):
@@ -84,30 +73,7 @@ class Status(Struct, frozen=True, kw_only=True):
     is_outage: bool = False
     since_wall: float = 0.0
     conditions: frozenset[str] = frozenset()
-    keeps_failing: bool = False
-
-
-def applies(context: Context, subject: str) -> bool:
-    """True if the subject's incidents get a course. The others follow flapping.py, and ease in silence."""
-    if context.own_votes is not None:
-        return False
-    is_own = subject == CLUSTER_SUBJECT or subject.startswith(CHANNEL_PREFIX)
-    return is_own or subject in context.settings.services
-
-
-def interval_s(subject: str, settings: Settings) -> float:
-    """The interval by which the waits of a subject are measured."""
-    service = _probed(subject, settings)
-    return min(service.interval_s, INTERVAL_MAX_S) if service else UNPROBED_INTERVAL_S
-
-
-def _probed(subject: str, settings: Settings) -> Service | None:
-    service = settings.services.get(subject)
-    return None if service is None or isinstance(service.target, HeartbeatTarget | PeerTarget) else service
-
-
-def _memory_s(subject: str, settings: Settings) -> float:
-    return max(MEMORY_MIN_S, MEMORY_INTERVALS * interval_s(subject, settings))
+    verdict: Verdict = _NO_VERDICT
 
 
 # The present status
@@ -115,7 +81,7 @@ def _memory_s(subject: str, settings: Settings) -> float:
 
 def status_of(context: Context, incident: Incident, held: HeldVerdict) -> Status:
     """The status to which the incident moves, given a verdict that holds."""
-    return replace(_status(context, incident, held), keeps_failing=held.verdict.keeps_failing)
+    return replace(_status(context, incident, held), verdict=held.verdict)
 
 
 def _status(context: Context, incident: Incident, held: HeldVerdict) -> Status:
@@ -125,7 +91,7 @@ def _status(context: Context, incident: Incident, held: HeldVerdict) -> Status:
     now = severity_now(context, subject, level)
     if level is Level.PARTIAL and not is_down(incident):
         # That the other voters are missing makes nothing worse that was reported already.
-        is_known = DOWN_FOR_SOME in course.failing_conditions or not _probed(subject, context.settings)
+        is_known = DOWN_FOR_SOME in course.failing_conditions or not probed(subject, context.settings)
         now = severity(subject, level, context.settings) if is_known else now
     if not _is_outage(subject, level, now, context.settings):
         return Status(level=level, severity=now, conditions=conditions(context, subject, level, course))
@@ -147,13 +113,16 @@ def _is_outage(subject: str, level: Level, its_severity: Severity, settings: Set
 
 def conditions(context: Context, subject: str, level: Level, course: Course) -> frozenset[str]:
     """The conditions that fail for a majority of the voters, or for any during a partial outage."""
-    state, service = context.state, _probed(subject, context.settings)
+    state, service = context.state, probed(subject, context.settings)
     if service is None:
         return frozenset()
     seen = evaluate.evidence(service, state, context.view, context.now)
     votes = [placement.vote(state, one.peer, service) for one in seen if one.opinion in _FAILING]
     counts = Counter(name for vote in votes for name in vote.conditions or ())
     failing = {name for name, count in counts.items() if level is Level.PARTIAL or 2 * count > len(seen)}
+    held = context.view.held_verdicts.get(subject)
+    if held and held.verdict.fails_some_requests:
+        return frozenset((*failing, SOME_REQUESTS_FAIL))
     outage = course.outage or next(reversed(course.ended), None)
     ended_wall = (outage.well_wall or context.now.wall) if outage else 0.0
     down = (vote for vote in votes if vote.opinion is Opinion.DOWN)
@@ -161,7 +130,6 @@ def conditions(context: Context, subject: str, level: Level, course: Course) -> 
         quorum.counts_from_wall(vote, ended_wall, evaluate.probed_within_s(service)) for vote in down
     )
     # The evidence also shows votes under another configuration, which the verdict may have left out.
-    held = context.view.held_verdicts.get(subject)
     is_left_out = held is not None and held.verdict.counts.get(Opinion.DOWN) == 0
     has_lasted = any(context.now.wall - wall >= service.confirm.partial_after_s for wall in down_walls)
     if has_lasted and not is_left_out:
@@ -179,7 +147,7 @@ def first(context: Context, incident: Incident) -> Course:
         level=incident.level,
         severity=incident.severity,
         since_wall=incident.since_wall,
-        keeps_failing=held is not None and held.verdict.keeps_failing,
+        verdict=held.verdict if held else _NO_VERDICT,
     )
     if _is_outage(incident.service, incident.level, incident.severity, context.settings):
         status = replace(status, is_outage=True)
@@ -198,8 +166,8 @@ def following(context: Context, incident: Incident, status: Status) -> Course:
         outage = _well(context, incident, course.outage, status)
         course = replace(course, outage=outage)
         is_warning = status.level is not Level.UP
-        if status.keeps_failing:  # such probes belong to the outage, also if they amount to a partial one
-            status = replace(status, conditions=status.conditions - {DOWN_FOR_SOME})
+        if _is_by_turns(status):  # such probes belong to the outage, also if they amount to a partial one
+            status = replace(status, conditions=status.conditions - {DOWN_FOR_SOME, SOME_REQUESTS_FAIL})
             is_warning &= bool(status.conditions)
         if not is_warning or context.now.wall < warns_wall(incident.service, outage, context.settings):
             return course
@@ -212,9 +180,21 @@ def following(context: Context, incident: Incident, status: Status) -> Course:
     return _with_conditions(context, incident.service, replace(course, warning=warning), status)
 
 
-def has_ended(problem: Problem, now_wall: float) -> bool:
-    """True if the problem's wait is over."""
-    return 0 < problem.ends_wall <= now_wall
+def has_ended(problem: Problem, status: Status, now_wall: float) -> bool:
+    """True if the problem's wait is over. A peer learns that no request fails at its next probe."""
+    is_awaited = problem.ends_wall > problem.well_wall and status.verdict.fails_some_requests
+    return 0 < problem.ends_wall <= now_wall and not is_awaited
+
+
+def counted_ends(context: Context, incident: Incident, *ending: Problem | None) -> tuple[ProblemEnd, ...]:
+    """Those of the problems that count towards flapping, as they end now."""
+    return tuple(
+        ProblemEnd(
+            is_outage=bool(one.number), since_wall=one.since_wall, at_wall=context.now.wall, wait_s=one.wait_s
+        )
+        for one in ending
+        if one and not one.is_experiment and _was_alerted(context, incident, one)
+    )
 
 
 def after_outage(context: Context, incident: Incident, outage: Problem, status: Status) -> Course:
@@ -232,113 +212,52 @@ def warns_wall(subject: str, outage: Problem, settings: Settings) -> float:
     return outage.well_wall + interval_s(subject, settings) if outage.is_flapping else math.inf
 
 
-def settles_wall(subject: str, problem: Problem, settings: Settings) -> float:
-    """When the present failure of a flapping problem has lasted; infinite if that changes nothing."""
-    counts = problem.flapping is Flapping.RELAPSED or (
-        problem.flapping is Flapping.BEGUN and settings.alerting.flap
+def is_experiment_running(state: State, now_wall: float) -> bool:
+    """True while a failure is put down to an experiment."""
+    return any(
+        run.outcome is RunOutcome.RUNNING or 0 <= now_wall - run.ended_wall < AFTER_EXPERIMENT_S
+        for run in state.runs or ()
     )
-    if problem.well_wall or not counts:
-        return math.inf
-    return problem.failed_wall + lasting_s(subject, settings)
-
-
-def lasting_s(subject: str, settings: Settings) -> float:
-    """A failure that lasts this long is more than flapping."""
-    return max(LASTING_MIN_S, LASTING_INTERVALS * interval_s(subject, settings))
-
-
-def shortest_wait_s(subject: str, settings: Settings) -> float:
-    """The least time for which a flapping problem must not fail before it has ended."""
-    return WAIT_MIN_INTERVALS * interval_s(subject, settings)
 
 
 def _begun(context: Context, incident: Incident, status: Status, number: int) -> Problem:
-    earlier = _earlier_failures(context, incident.service, number)
-    # A vote may be left over from the previous failure.
-    since_wall = max([status.since_wall or context.now.wall, *(ended_wall for _, ended_wall in earlier)])
+    row, now_wall = context.state.service(incident.service), context.now.wall
+    # A vote may be left over from the previous failure. A wrong clock may have put that in the future.
+    ended_walls = (wall for _, wall in (row.outages if number else row.warnings) or () if wall <= now_wall)
+    since_wall = max([status.since_wall or now_wall, *ended_walls])
     problem = Problem(
         number=number,
         level=status.level,
         severity=status.severity,
         since_wall=since_wall,
         failed_wall=since_wall,
-        is_experiment=_is_experiment_running(context),
+        is_experiment=is_experiment_running(context.state, now_wall),
     )
-    memory_s = _memory_s(incident.service, context.settings)
-    recent = [failure for failure in earlier if since_wall - failure[0] <= memory_s] or earlier[-1:]
-    if not (_keeps_failing(context, incident, problem, recent) and _may_flap(context, incident, problem)):
-        return problem
-    starts = [*(began_wall for began_wall, _ in recent[1:]), since_wall]
-    gaps_s = (start - ended_wall for start, (_, ended_wall) in zip(starts, recent, strict=False))
-    return replace(problem, flapping=Flapping.BEGUN, gap_s=max(gaps_s, default=0.0))
+    earlier = [end for end in row.ends or () if end.is_outage is bool(number) and end.at_wall <= now_wall]
+    wait_s = flapping.wait_s(incident.service, since_wall, earlier, context.settings)
+    return replace(problem, wait_s=wait_s) if wait_s and _may_flap(context, incident, problem) else problem
 
 
 def _may_flap(context: Context, incident: Incident, problem: Problem) -> bool:
-    """Withholding the messages that feed a dead man's switch would make it fire."""
-    failing = replace(incident, level=problem.level, severity=problem.severity)
-    return not (problem.is_experiment or routing.feeds_channel(context, failing))
-
-
-def _with_failed_probes(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
-    """Probes that keep failing make a problem flapping, and prolong its wait.
-
-    Behind a balancer that takes turns, each recheck may succeed, so that the status is up for minutes.
-    """
-    if not status.keeps_failing or problem.level is Level.DEGRADED or context.settings.alerting.flap:
-        return problem
-    if problem.flapping is None:
-        if not _may_flap(context, incident, problem):
-            return problem
-        problem = replace(problem, flapping=Flapping.BEGUN)
-    # Each new time costs an entry in the log.
-    if problem.well_wall and context.now.wall >= notes_probe_wall(
-        incident.service, problem, context.settings
-    ):
-        return replace(problem, probe_failed_wall=context.now.wall)
-    return problem
-
-
-def notes_probe_wall(subject: str, problem: Problem, settings: Settings) -> float:
-    """From when another failed probe prolongs the wait of a problem."""
-    return problem.probe_failed_wall + interval_s(subject, settings) / 2
-
-
-def _keeps_failing(
-    context: Context, incident: Incident, problem: Problem, recent: list[tuple[float, float]]
-) -> bool:
-    """True if the problem is flapping from its start, after the `recent` failures."""
-    subject, settings = incident.service, context.settings
-    if flap := settings.alerting.flap:
-        return len(_changes(context, subject, problem)) >= flap.high * flap.window
-    if not recent:
+    """Drills and experiments are repeated on purpose. A dead man's switch would fire during a wait."""
+    if problem.is_experiment or incident.service.startswith(DRILL_PREFIX):
         return False
-    # The end of an outage that leaves a warning is announced later.
-    ended = incident.course.ended[-1:] if incident.course and problem.number else ()
-    recovered_wall = max([recent[-1][1], *(outage.ends_wall for outage in ended)])
-    return len(recent) >= 2 or problem.since_wall - recovered_wall <= interval_s(subject, settings)
+    failing = replace(incident, level=problem.level, severity=problem.severity)
+    return context.settings.alerting.flap.is_on and not routing.feeds_channel(context, failing)
 
 
-def _earlier_failures(context: Context, subject: str, number: int) -> list[tuple[float, float]]:
-    """The start and end of the failures of that kind, except those that a wrong clock put in the future."""
-    row = context.state.service(subject)
-    failures = row.outages if number else row.warnings
-    return [failure for failure in failures or () if failure[1] <= context.now.wall]
+def _as_flapping(context: Context, incident: Incident, problem: Problem) -> Problem:
+    if problem.is_flapping or not _may_flap(context, incident, problem):
+        return problem
+    return replace(problem, wait_s=_first_wait_s(context, incident))
 
 
-def _changes(context: Context, subject: str, problem: Problem) -> list[float]:
-    """The starts and ends of failures that `alerting.flap` counts now, with those of the problem's latest."""
-    walls = [wall for failure in _earlier_failures(context, subject, problem.number) for wall in failure]
-    if problem.well_wall not in walls:
-        walls += filter(None, (problem.failed_wall, problem.well_wall))
-    since_wall = context.now.wall - flapping.flap_window_s(subject, context.settings)
-    return sorted(wall for wall in walls if wall > since_wall)
+def _first_wait_s(context: Context, incident: Incident) -> float:
+    return flapping.first_wait_s(interval_s(incident.service, context.settings))
 
 
-def _is_experiment_running(context: Context) -> bool:
-    return any(
-        run.outcome is RunOutcome.RUNNING or 0 <= context.now.wall - run.ended_wall < AFTER_EXPERIMENT_S
-        for run in context.state.runs or ()
-    )
+def _is_by_turns(status: Status) -> bool:
+    return status.verdict.is_by_turns or status.verdict.fails_some_requests
 
 
 def _failing(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
@@ -347,35 +266,37 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
         since_wall = status.since_wall or now_wall
         if _is_uncovered(context, incident, problem, since_wall):
             problem = replace(problem, additions=problem.additions + 1)
-        problem = _relapsed(problem, since_wall)
-        # To those who have heard nothing yet, this failure is the first, and cannot settle anything.
-        if problem.flapping is Flapping.BEGUN and _is_known(context, incident, problem):
-            problem = replace(problem, flapping=Flapping.RELAPSED)
+        problem = _as_flapping(context, incident, _relapsed(problem, since_wall))
+        problem = replace(problem, has_relapsed=problem.is_flapping)
     if incidents.move(problem.level, status.level) is Move.WORSENED:
         problem = replace(problem, level=status.level, severity=status.severity)
     if problem.failed_wall > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
         problem = replace(problem, failed_wall=now_wall)
-    problem = _with_failed_probes(context, incident, problem, status)
-    if now_wall < settles_wall(incident.service, problem, context.settings):
-        return problem
-    was_relapse = problem.flapping is Flapping.RELAPSED
-    return replace(problem, flapping=Flapping.SETTLED if was_relapse else None)
+    if _is_by_turns(status) and problem.level is not Level.DEGRADED:
+        problem = _as_flapping(context, incident, problem)
+    # The incident's muting may date from the wait, when only silences applied.
+    has_lasted = now_wall >= flapping.rings_wall(incident, problem, context.settings)
+    if has_lasted and not incident.awaits_end:
+        return replace(problem, rings=problem.rings + 1, has_rung=True)
+    return problem
 
 
 def _alerts(context: Context, incident: Incident, problem: Problem) -> list[Notification]:
-    return [item for item in notifications_of(context, incident) if item.outage_number == problem.number]
+    items = (item for item in notifications_of(context, incident) if item.outage_number == problem.number)
+    return [item for item in items if outbox.is_standing_alert(context.state, item)]
 
 
-def _is_known(context: Context, incident: Incident, problem: Problem) -> bool:
-    """False if the problem has been muted throughout, and nobody has acknowledged it."""
-    return bool(incident.ack or _alerts(context, incident, problem))
+def _was_alerted(context: Context, incident: Incident, problem: Problem) -> bool:
+    """Without a majority the alerts are not in the ledger, and whatever is not muted gets one."""
+    is_sent_alone = context.own_votes is not None and incident.muted is None
+    return is_sent_alone or bool(_alerts(context, incident, problem))
 
 
 def _is_uncovered(context: Context, incident: Incident, problem: Problem, since_wall: float) -> bool:
     """True if the acknowledgement does not cover the outage's failure that began at `since_wall`."""
     if incident.ack is None or not problem.number:
         return False
-    if has_ended(problem, since_wall):  # no peer was there to announce the end
+    if 0 < problem.ends_wall <= since_wall:  # no peer was there to announce the end
         return True
     # It may have been given for a warning that was reported during the wait.
     warnings = (item for item in notifications_of(context, incident) if item.outage_number != problem.number)
@@ -387,7 +308,6 @@ def _is_uncovered(context: Context, incident: Incident, problem: Problem, since_
 
 def _relapsed(problem: Problem, since_wall: float) -> Problem:
     failed_wall = max(since_wall, problem.well_wall)
-    gap_s = failed_wall - problem.well_wall
     return replace(
         problem,
         failed_wall=failed_wall,
@@ -395,26 +315,50 @@ def _relapsed(problem: Problem, since_wall: float) -> Problem:
         ends_wall=0.0,
         cause="",
         failures=problem.failures + 1,
-        well_s=problem.well_s + gap_s,
+        well_s=problem.well_s + failed_wall - problem.well_wall,
         probe_failed_wall=0.0,
-        gap_s=max(problem.gap_s, gap_s),
+        has_rung=False,
     )
 
 
 def _well(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
     now_wall = context.now.wall
     if not problem.well_wall:
-        problem = replace(problem, well_wall=now_wall, cause=cause_of(incident))
+        problem = replace(problem, well_wall=_well_wall(context, incident, status), cause=cause_of(incident))
     elif max(problem.well_wall, problem.probe_failed_wall) > now_wall + CLOCKS_DIFFER_S:  # a clock was ahead
         problem = replace(problem, well_wall=min(problem.well_wall, now_wall), probe_failed_wall=0.0)
-    problem = _with_failed_probes(context, incident, problem, status)
-    if problem.flapping is Flapping.SETTLED and not context.settings.alerting.flap:
-        problem = replace(problem, flapping=Flapping.RESUMED)
-    ends_wall = problem.well_wall + _wait_s(context, incident, problem, status)
+    if not _was_alerted(context, incident, problem):
+        return replace(problem, ends_wall=problem.well_wall)
+    if problem.level is not Level.DEGRADED:
+        problem = _with_failed_probes(context, incident, problem, status)
+    ends_wall = problem.well_wall + max(
+        problem.wait_s, _wait_for_warning_s(context, incident, problem, status)
+    )
     if problem.probe_failed_wall:
-        wait_s = shortest_wait_s(incident.service, context.settings)
-        ends_wall = max(ends_wall, problem.probe_failed_wall + wait_s)
+        ends_wall = max(ends_wall, problem.probe_failed_wall + _first_wait_s(context, incident))
     return replace(problem, ends_wall=ends_wall)
+
+
+def _well_wall(context: Context, incident: Incident, status: Status) -> float:
+    """When the failure ended. That some requests fail is the status until the first wait has passed."""
+    course, failed_wall = incident.course or Course(), status.verdict.failed_wall
+    is_of_some = incident.level is Level.PARTIAL and SOME_REQUESTS_FAIL in course.failing_conditions
+    if is_of_some and not course.outage and course.warning and failed_wall > course.warning.failed_wall:
+        return min(failed_wall, context.now.wall)
+    return context.now.wall
+
+
+def _with_failed_probes(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
+    """Behind a balancer that takes turns, each recheck may succeed, so that the status is up for minutes."""
+    if _is_by_turns(status):
+        problem = _as_flapping(context, incident, problem)
+    if not problem.is_flapping:
+        return problem
+    failed_wall = status.verdict.failed_wall
+    if max(problem.well_wall, problem.probe_failed_wall) < failed_wall <= context.now.wall + CLOCKS_DIFFER_S:
+        problem = replace(problem, probe_failed_wall=failed_wall)
+    has_relapsed = status.verdict.fails_some_requests and problem.probe_failed_wall
+    return replace(problem, has_relapsed=True) if has_relapsed else problem
 
 
 def cause_of(incident: Incident) -> str:
@@ -424,29 +368,14 @@ def cause_of(incident: Incident) -> str:
     return texts.most_common(1)[0][0] if texts else incident.reason
 
 
-def _wait_s(context: Context, incident: Incident, problem: Problem, status: Status) -> float:
-    subject, settings = incident.service, context.settings
-    usual_s = 0.0
-    if status.level is not Level.UP:
-        if not _is_known(context, incident, problem):  # the warning would wait for nothing
-            return 0.0
-        if any(outbox.may_be_delivered(context.state, item) for item in _alerts(context, incident, problem)):
-            usual_s = interval_s(subject, settings)
-    if not problem.is_flapping:
-        return usual_s
-    if flap := settings.alerting.flap:
-        changes, calm_count = _changes(context, subject, problem), math.ceil(flap.low * flap.window)
-        if len(changes) < calm_count:
-            return usual_s
-        return max(
-            usual_s, changes[-calm_count] + flapping.flap_window_s(subject, settings) - problem.well_wall
-        )
-    return flapping_wait_s(subject, problem, settings)
-
-
-def flapping_wait_s(subject: str, problem: Problem, settings: Settings) -> float:
-    """How long a flapping problem must not fail before it has ended, unless `alerting.flap` is set."""
-    return min(max(2 * problem.gap_s, shortest_wait_s(subject, settings)), WAIT_MAX_S)
+def _wait_for_warning_s(context: Context, incident: Incident, problem: Problem, status: Status) -> float:
+    """A service that is only degraded for a moment may be down again at once."""
+    if status.level is Level.UP:
+        return 0.0
+    is_told = any(
+        outbox.may_be_delivered(context.state, item) for item in _alerts(context, incident, problem)
+    )
+    return interval_s(incident.service, context.settings) if is_told else 0.0
 
 
 def _with_conditions(context: Context, subject: str, course: Course, status: Status) -> Course:
@@ -454,7 +383,7 @@ def _with_conditions(context: Context, subject: str, course: Course, status: Sta
     known, now_wall, warning = course.conditions, context.now.wall, course.warning
     if warning is None or status.conditions == course.failing_conditions:
         return course
-    since_wall = now_wall - _memory_s(subject, context.settings)
+    since_wall = now_wall - max(CONDITION_MEMORY_MIN_S, flapping.memory_s(subject, context.settings))
     covered = {
         name: ended_wall or now_wall for name, ended_wall in known.items() if not 0 < ended_wall < since_wall
     }
@@ -464,62 +393,3 @@ def _with_conditions(context: Context, subject: str, course: Course, status: Sta
     return replace(
         course, warning=warning, conditions=covered | dict.fromkeys(sorted(status.conditions), 0.0)
     )
-
-
-# Incidents of earlier command versions
-
-
-def adopted(context: Context, incident: Incident) -> Course:
-    """The course that the timeline and the alerts of an incident show."""
-    state = context.state
-    alerts = [item for item in notifications_of(context, incident) if outbox.is_standing_alert(state, item)]
-    of_outage = [item for item in alerts if incidents.is_outage(item.notice.level, item.notice.severity)]
-    is_failing = incidents.is_outage(incident.level, incident.severity)
-    periods = down_periods(incident)
-    last_wall = incident.timeline[-1].at_wall if incident.timeline else incident.opened_wall
-
-    outage = None
-    if is_failing or of_outage:
-        worst = incidents.worst_of(incident)
-        since_wall, until_wall = periods[-1] if periods else (incident.since_wall, 0.0)
-        outage = Problem(
-            number=1,
-            level=Level.DOWN if worst.level is Level.DOWN else Level.PARTIAL,
-            severity=worst.severity,
-            since_wall=since_wall,
-            failed_wall=since_wall,
-            well_wall=0.0 if is_failing else until_wall or last_wall,
-            cause=""
-            if is_failing
-            else cause_of(replace(incident, level=worst.level, evidence=worst.evidence)),
-        )
-    warning = None
-    if outage is None or len(alerts) > len(of_outage):
-        mild = [step.level for step in incident.timeline if step.level in (Level.DEGRADED, Level.PARTIAL)]
-        level = Level.PARTIAL if mild and Level.DEGRADED not in mild else Level.DEGRADED
-        turns = state.service(incident.service).turns
-        turned_wall = turns[-1] if incident.is_flapping and turns else incident.since_wall
-        warning = Problem(
-            level=level,
-            severity=severity(incident.service, level, context.settings),
-            since_wall=incident.since_wall,
-            failed_wall=turned_wall,
-            well_wall=turned_wall if incident.level is Level.UP else 0.0,
-        )
-    # The notice of flapping has covered only the kind of failure during which it was sent.
-    if incident.is_flapping and outage and any(item.kind is NoticeKind.FLAPPING for item in of_outage):
-        outage = _as_flapping(context, incident, outage)
-    elif incident.is_flapping and warning:
-        warning = _as_flapping(context, incident, warning)
-    is_partial = incident.level is Level.PARTIAL and any(
-        one.opinion is Opinion.DOWN for one in incident.evidence
-    )
-    return Course(outage=outage, warning=warning, conditions={DOWN_FOR_SOME: 0.0} if is_partial else {})
-
-
-def _as_flapping(context: Context, incident: Incident, problem: Problem) -> Problem:
-    turns = context.state.service(incident.service).turns
-    since_wall = context.now.wall - flapping.flap_window_s(incident.service, context.settings)
-    recent = [turn for turn in turns if turn > since_wall]
-    gap_s = max((later - earlier for earlier, later in pairwise(recent)), default=0.0)
-    return replace(problem, flapping=Flapping.RELAPSED, gap_s=gap_s)

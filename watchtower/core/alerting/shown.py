@@ -54,6 +54,13 @@ class Shown(Struct, gc=False):
         return [item for item in ends if not outbox.is_withdrawn(self.state, item)]
 
     @property
+    def last_end(self) -> Notification | None:
+        """The recovery that no alert has followed, if the messages are those of one channel, oldest first."""
+        standing = (item for item in reversed(self.messages) if not outbox.is_withdrawn(self.state, item))
+        last = next(standing, None)
+        return last if last and last.kind.is_end else None
+
+    @property
     def readable(self) -> list[Notification]:
         """The messages of any kind that have arrived or will, even if they were retracted since."""
         state = self.state

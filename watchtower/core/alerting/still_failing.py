@@ -30,7 +30,7 @@ def is_supported(context: Context, incident: Incident) -> bool:
         return False
     if incident.outage_number and held.level is Level.DEGRADED:
         return False
-    return (incident.is_flapping and not incident.course) or held.level is not Level.UP
+    return held.level is not Level.UP
 
 
 def no_longer_fails(context: Context, incident: Incident) -> bool:

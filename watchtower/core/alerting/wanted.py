@@ -5,17 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from functools import cached_property
 from operator import attrgetter
+from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.alerting import active_hours, escalation, flapping, pagers, reminders, restored, routing
+from watchtower.core.alerting import active_hours, escalation, pagers, reminders, restored, routing
 from watchtower.core.alerting.context import Context, agreed_finding
 from watchtower.core.alerting.escalation import FollowUp
 from watchtower.core.alerting.shown import Shown
 from watchtower.core.alerting.still_failing import no_longer_fails
 from watchtower.core.ledger import incidents, outbox
-from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Notification, Verdict, finding_of
+from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Level, Notification, Verdict, finding_of
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT
+
+ALTERNATING_PROBES: Final = 20
+ALTERNATING_MIN_S: Final = 300.0
+"""A finding to which an incident keeps returning is news once it has lasted for both of these."""
 
 
 class FollowUps(Struct, frozen=True):
@@ -85,15 +90,38 @@ class Wanted:
         is_of_cluster = self.incident.service == CLUSTER_SUBJECT
         return self._context.view.held_verdicts[CLUSTER_SUBJECT].verdict if is_of_cluster else None
 
+    @property
+    def fails_some_requests(self) -> bool:
+        """True while a majority of the peers keep seeing separate failures."""
+        held = self._context.view.held_verdicts.get(self.incident.service)
+        return held is not None and held.verdict.fails_some_requests and self.incident.level is not Level.UP
+
+    @property
+    def has_had_end(self) -> bool:
+        """True if the last message of the channel is a recovery."""
+        return self.everywhere[self.channel].last_end is not None
+
+    def follows_each_failure(self, alert: Notification) -> bool:
+        """True if the channel, which shows `alert`, is a program that gets each outage and each recovery."""
+        is_own = alert.channel == self.channel and not alert.notice.group
+        return is_own and self._context.settings.traits(self.channel).follows_each_failure
+
+    def wants_recovery(self, alert: Notification) -> bool:
+        """False if the file turns off the recovery of that alert."""
+        is_wanted = routing.wants_recovery(self._context, self.incident, self.channel, alert.notice)
+        return is_wanted and self._context.settings.alerting.resolved
+
     def has_other_finding_than(self, alert: Notification) -> bool:
         """True if the incident's finding has changed since `alert`, and the votes still agree on it."""
         context, incident = self._context, self.incident
         finding = finding_of(incident.evidence)
         if not finding or finding == finding_of(alert.notice.evidence):
             return False
-        # Flap detection counts only changes from and to up, so an alternating finding must persist instead.
-        since_wall = incidents.alternated_wall(incident)
-        lasting_s = flapping.flap_window_s(incident.service, context.settings)
+        since_wall, service = (
+            incidents.alternated_wall(incident),
+            context.settings.services.get(incident.service),
+        )
+        lasting_s = max(ALTERNATING_MIN_S, ALTERNATING_PROBES * service.interval_s if service else 0.0)
         if since_wall is not None and -CLOCKS_DIFFER_S < context.now.wall - since_wall < lasting_s:
             return False
         return finding == agreed_finding(context, incident.service)

@@ -86,14 +86,9 @@ def sole_causes(graph: Graph, failing: Mapping[str, Level], names: AbstractSet[s
 def failing(
     incidents: Iterable[Incident], held_verdicts: Mapping[str, HeldVerdict] | None = None
 ) -> dict[str, Level]:
-    """The status of each subject with an open incident, except unknown ones, and those that are up again.
-
-    Flapping counts as down where it mutes the incident (alerting/flapping.py).
-    """
-    levels = {
-        one.service: Level.DOWN if one.is_flapping and not one.course else one.level
-        for one in incidents
-        if not one.closed_wall and not (one.course and one.level is Level.UP)
+    """The status of each subject with an open incident, except unknown ones, and those that are up again."""
+    levels: dict[str, Level] = {
+        one.service: one.level for one in incidents if not one.closed_wall and one.level is not Level.UP
     }
     if held_verdicts is None:
         return levels

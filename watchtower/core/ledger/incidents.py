@@ -30,10 +30,12 @@ from watchtower.core.model import (
     Notice,
     NoticeKind,
     Problem,
+    ProblemEnd,
     ServiceRow,
     Severity,
     State,
     Step,
+    StoredFlapping,
     WarningAck,
     Worst,
     finding_of,
@@ -134,6 +136,8 @@ def shift_incident(transaction: Transaction, incident: Incident, command: Shift)
         row = _with_status_change(row, command.at_wall)
     if command.course and incident.course and not _is_explained(transaction, incident):
         row = _with_ended_failures(row, incident.course, command.course)
+    if command.end:
+        row = _with_ends(row, command.end.counted or ())
     if row is not before:
         transaction.put_service(command.service, row)
     transaction.put_incident(changed)
@@ -202,8 +206,13 @@ def _is_worse(old: Problem | None, new: Problem | None, ack: Acknowledgement | N
     """True if a problem has become more than its acknowledgement was given for."""
     if old is None or new is None:
         return False
-    has_settled = new.has_settled and not old.has_settled and (ack is None or ack.at_wall <= new.failed_wall)
-    return has_settled or (new.level, new.additions) != (old.level, old.additions)
+    has_lasted = _rings(new) > _rings(old) and (ack is None or ack.at_wall <= new.failed_wall)
+    return has_lasted or (new.level, new.additions) != (old.level, old.additions)
+
+
+def _rings(problem: Problem) -> int:
+    """A journal of an earlier release has one ring at most, and shows it in the state of flapping."""
+    return problem.rings + (problem.stored_flapping in (StoredFlapping.SETTLED, StoredFlapping.RESUMED))
 
 
 def _has_new_finding(before: Incident, after: Incident) -> bool:
@@ -213,16 +222,16 @@ def _has_new_finding(before: Incident, after: Incident) -> bool:
 
 
 def has_news(problem: Problem, sent: Notice) -> bool:
-    """True if an outage has begun, another condition has failed, or flapping has settled since `sent`."""
-    if problem.number != (sent.outage or 0) or has_settled_since(problem, sent):
+    """True if an outage has begun, another condition has failed, or a relapse has lasted since `sent`."""
+    if problem.number != (sent.outage or 0) or has_rung_since(problem, sent):
         return True
     return problem.additions > (sent.problem.additions if sent.problem else 0)
 
 
-def has_settled_since(problem: Problem, sent: Notice) -> bool:
+def has_rung_since(problem: Problem, sent: Notice) -> bool:
     """True if `sent` is about this problem, and a relapse has lasted since."""
-    is_known = sent.problem and sent.problem.has_settled
-    return problem.has_settled and problem.number == (sent.outage or 0) and not is_known
+    is_same = problem.number == (sent.outage or 0)
+    return is_same and problem.rings > (sent.problem.rings if sent.problem else 0)
 
 
 def unacknowledged(incident: Incident) -> Incident:
@@ -243,10 +252,7 @@ def _after_outage(incident: Incident) -> Incident:
 
 
 def _is_explained(transaction: Transaction, incident: Incident) -> bool:
-    """True if a cause mutes the incident, and nobody was alerted of its problem.
-
-    Such a failure does not count towards flapping, which would delay the recovery of a later outage.
-    """
+    """True if a cause mutes the incident, and nobody was alerted of its problem."""
     state = transaction.state
     if state.gate < TOGETHER_SINCE or incident.muted is None or not incident.muted.root:
         return False
@@ -270,6 +276,14 @@ def _with_failure(row: ServiceRow, problem: Problem | None, at_wall: float) -> S
     earlier = row.outages if problem.number else row.warnings
     failures = (*(earlier or ()), (problem.failed_wall, at_wall))[-TURNS_KEPT // 2 :]
     return replace(row, outages=failures) if problem.number else replace(row, warnings=failures)
+
+
+def _with_ends(row: ServiceRow, counted: tuple[ProblemEnd, ...]) -> ServiceRow:
+    if not counted:
+        return row
+    ends = (*(row.ends or ()), *counted)
+    outages, warnings = ([end for end in ends if end.is_outage is kind][-2:] for kind in (True, False))
+    return replace(row, ends=(*outages, *warnings))
 
 
 def _assign_alerts(transaction: Transaction, number: int, course: Course) -> None:
@@ -471,7 +485,7 @@ def close_incident(transaction: Transaction, incident: Incident, command: Close)
             _with_failure(row, course.outage, command.at_wall), course.warning, command.at_wall
         )
     transaction.put_incident(ended)
-    transaction.put_service(command.service, replace(row, open=False))
+    transaction.put_service(command.service, replace(_with_ends(row, command.counted or ()), open=False))
     drafts: dict[tuple[str, str], Draft] = {}
     for outage in dict.fromkeys((0, incident.outage_number)):
         if command.notice:

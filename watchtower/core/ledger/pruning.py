@@ -107,7 +107,8 @@ def _is_obsolete(state: State, item: Notification, notified: dict[tuple[About, s
         # A recovery on a fallback belongs to the alert on the original channel.
         pages = notified.get((item.about, item.notice.instead_of or item.channel), ())
         is_needed = bool(pages) if item.notice.instead_of else outbox.extra_page_of(state, item) in pages
-        return item.attempt == 0 and not is_needed
+        # While the problem is open, the alert before a program's recovery is still to be sent.
+        return item.attempt == 0 and not (is_needed or outbox.is_problem_open(state, item))
     return not outbox.is_problem_open(state, item) or bool(item.is_retracted)
 
 
@@ -129,7 +130,7 @@ def _pruned(state: State) -> State:
     # The latest limit notice of each channel prevents a second one in the same hour.
     ceilings = {item.channel: item.id for item in general if item.kind is NoticeKind.CEILING}
     drop = {item.id for item in finished[:old] if item.incident not in kept} - set(ceilings.values())
-    drop |= _of_old_outages(state, finished[:old], finished[old:])
+    drop |= _of_old_outages(state, finished[:old], finished[old:]) | _of_old_relapses(state, finished[:old])
     # A digest is kept as long as any of its members.
     drop -= {item.digest for item in state.notifications.values() if item.id not in drop}
     if state.gate >= STORMS_SINCE:  # so is a summary, or its members would be summarized again
@@ -149,6 +150,22 @@ def _of_old_outages(state: State, old: list[Notification], recent: list[Notifica
         item.about for item in (*recent, *outbox.unfinished(state), *outbox.alerts_awaiting_summary(state))
     }
     return {item.id for item in eased if item.about not in needed}
+
+
+def _of_old_relapses(state: State, old: list[Notification]) -> set[str]:
+    """The ids of the alerts and recoveries that a program got of an open problem, but the first and last."""
+    ends = (item for item in old if item.kind.is_end and outbox.is_problem_open(state, item))
+    last_orders = {(item.incident, item.channel): item.order for item in ends}
+    begun: set[tuple[About, str]] = set()
+    found: set[str] = set()
+    for item in old if last_orders else ():
+        if item.order >= last_orders.get((item.incident, item.channel), 0):
+            continue
+        if item.kind.is_end or (item.kind is NoticeKind.FIRING and (item.about, item.channel) in begun):
+            found.add(item.id)
+        elif outbox.may_be_delivered(state, item):
+            begun.add((item.about, item.channel))
+    return found
 
 
 def _without(state: State, ids: set[str]) -> State:

@@ -181,10 +181,8 @@ class StepContext(Struct, frozen=True, kw_only=True):
             is_closed = is_deleted or self.is_behind_login(subject)
             return self.is_back and (is_closed or self.is_agreed_up(subject))
         is_deleted = subject not in self.settings.services and not is_posted(subject)
-        incident = self.incidents.opened(subject)
-        is_up = subject in self.own.up and incident is None
-        is_up |= subject in self.own.warned and not (incident and incident.level is Level.DOWN)
-        has_ended = is_up and not self.incidents.awaits_end(subject, of_outage=True)
+        is_up = subject in self.own.up and self.incidents.opened(subject) is None
+        has_ended = is_up or (subject in self.own.warned and not self.incidents.has_outage(subject))
         return is_deleted or (has_ended and self.scope.covers(subject))
 
     def is_taken_over(self, subject: str, alert: UnconfirmedAlert) -> bool:
@@ -270,10 +268,4 @@ class StepContext(Struct, frozen=True, kw_only=True):
 
     def seen(self, subjects: Iterable[str]) -> dict[str, Vote]:
         """This peer's votes on those subjects that are failing."""
-        votes = {subject: self.own.down[subject] for subject in subjects if subject in self.own.down}
-        return {
-            subject: replace(vote, text=f"flapping; {vote.text}")
-            if self.incidents.is_flapping(subject)
-            else vote
-            for subject, vote in votes.items()
-        }
+        return {subject: self.own.down[subject] for subject in subjects if subject in self.own.down}

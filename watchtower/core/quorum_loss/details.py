@@ -112,7 +112,11 @@ def _as_open(step: StepContext, subject: str, seen: Incident | None) -> Incident
     current = step.incident(subject)
     if current.alert:
         current = replace(current, reason=current.reason or alert_summary(current.alert))
-        return replace(current, is_flapping=seen.is_flapping, ack=seen.ack) if seen else current
+        return (
+            replace(current, is_flapping=seen.is_flapping, ack=seen.ack, course=seen.course)
+            if seen
+            else current
+        )
     if seen is None:
         return with_own_vote(current, step.own, step.settings)
     return replace(seen, level=current.level, severity=current.severity, closed_wall=0.0)

@@ -257,4 +257,4 @@ def _is_seen_to_end(step: StepContext, alert: Notification) -> bool:
     subject, own = alert.service, step.own
     if alert.notice.outage:
         return subject in own.up or subject in own.warned
-    return subject in own.up and not step.incidents.awaits_end(subject, of_outage=False)
+    return subject in own.up and step.incidents.opened(subject) is None

@@ -11,16 +11,15 @@ from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import cached_property
 
-from msgspec import UNSET, Struct
+from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import active_hours, announce, escalation, groups, muting
+from watchtower.core.alerting import adoption, announce, escalation, groups, muting
 from watchtower.core.alerting.context import Context, per_pass
 from watchtower.core.alerting.incidents import transitions
 from watchtower.core.alerting.shown import Shown
 from watchtower.core.commands import Close, Command, Open, Shift
 from watchtower.core.ledger import decisions, incidents, outbox
-from watchtower.core.ledger.incidents import Move
 from watchtower.core.ledger.pagers import Pages
 from watchtower.core.ledger.transaction import Transaction
 from watchtower.core.model import (
@@ -30,17 +29,20 @@ from watchtower.core.model import (
     NoticeKind,
     Notification,
     Opinion,
+    Problem,
     State,
     Verdict,
     Vote,
 )
 from watchtower.core.quorum_loss.outages import SeenOutages
-from watchtower.core.quorum_loss.waits import Wait, is_failure_news, waits_in
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.schema.prometheus import alert_level
 from watchtower.core.settings import CLUSTER_SUBJECT
 from watchtower.core.status import OwnVotes, UnconfirmedAlert
 from watchtower.core.view import DEBOUNCE_S, HeldVerdict
+
+_AlertsKey = tuple[int, int, int]
+"""An incident, its outage, and how often that has rung again. Each has its own alerts and escalation."""
 
 
 def is_outage(subject: str, level: Level) -> bool:
@@ -68,10 +70,9 @@ class LocalIncidents:
         self._state = State()
         self._held: dict[str, HeldVerdict] = {}
         self._votes: dict[str, Vote] = {}
-        self._due_boot: dict[int, float] = {}
+        self._due_boot: dict[_AlertsKey, float] = {}
         self._context: Context | None = None
         self._seen_down: set[str] = set()
-        self._waits: dict[str, Wait] = {}
         self._changed_wall: dict[str, float] = {}
         self.missed: list[DueStep] = []
         """The alerts of the outages that the latest `advance` has ended while they waited for a cause."""
@@ -85,19 +86,15 @@ class LocalIncidents:
         origin = (self._origin or {}).get(self._state.service(subject).incident)
         return self._changed_wall.get(subject, origin.closed_wall or origin.opened_wall if origin else 0.0)
 
-    def is_open(self, service: str) -> bool:
-        """True until the service is seen up, and while it flaps."""
-        return self._state.service(service).open
+    def has_outage(self, subject: str) -> bool:
+        """True during the subject's outage, and during the wait for its end."""
+        incident = self.opened(subject)
+        return incident is not None and bool(incident.outage_number)
 
-    def is_flapping(self, service: str) -> bool:
-        """True if the service has an open incident that is flapping."""
-        incident = self._state.open_incident(service)
-        return incident is not None and incident.is_flapping
-
-    def awaits_end(self, subject: str, *, of_outage: bool) -> bool:
-        """True during the wait of the ledger's outage, or of its warning."""
-        wait = self._waits.get(subject)
-        return wait is not None and wait.is_running and wait.is_of_outage is of_outage
+    def rung_walls(self) -> dict[str, float]:
+        """By subject, the start of a relapse that has lasted. No alert from before stands for it."""
+        problems = ((one.service, one.problem) for one in self._state.incidents.values() if one.is_open)
+        return {subject: problem.failed_wall for subject, problem in problems if problem and problem.has_rung}
 
     def mutes_due_alert(self, subjects: Iterable[str]) -> bool:
         """True if one of the subjects mutes an alert that would have been sent by now."""
@@ -119,12 +116,9 @@ class LocalIncidents:
         """Open, change, close and mute incidents. Start afresh if the ledger's incidents have changed."""
         if self._origin is None:
             self.outages = SeenOutages()
-            self.outages.follow(_without_courses(context), context, own)
+            self.outages.follow(context.state, context, own)
         if context.state.incidents is not self._origin:
-            self._origin, self._due_boot = context.state.incidents, {}
-            self._state, self._waits = _without_courses(context), waits_in(context)
-        for wait in self._waits.values():
-            wait.follow(own, context.now.boot)
+            self._origin, self._due_boot, self._state = context.state.incidents, {}, context.state
         self._seen_down.update(subject for subject in own.down if not is_posted(subject))
         before = self._unmuted()
         self._held = self._verdicts(context, own)
@@ -133,6 +127,9 @@ class LocalIncidents:
             for name in own.suspects
         }
         local = self._local_context(context)
+        if any(one.is_open and adoption.is_due(one) for one in self._state.incidents.values()):
+            self._state = _applied(local.state, transitions(local))
+            local = self._local_context(context)
         commands = list(transitions(local))
         self.missed = [
             DueStep(local.state.incidents[command.incident], draft.channel, 0)
@@ -140,7 +137,7 @@ class LocalIncidents:
             if isinstance(command, Close)
             for draft in command.unsent or ()
         ]
-        self._state = _applied(local.state, commands, own)
+        self._state = _applied(local.state, commands)
         local = self._local_context(context)
         muted = {
             number: incidents.with_muting(incident, announce.mute_reason(local, incident), context.now.wall)
@@ -174,14 +171,11 @@ class LocalIncidents:
             self._state = replace(self._state, services=kept)
             self._changed_wall = {name: wall for name, wall in self._changed_wall.items() if name in kept}
 
-    def due(
-        self, own: OwnVotes, alerted_wall: Mapping[str, float], announced: AbstractSet[int] = frozenset()
-    ) -> Iterator[DueStep]:
+    def due(self, own: OwnVotes, alerted_wall: Mapping[str, float]) -> Iterator[DueStep]:
         """Yield the steps that are due for outages that are not muted.
 
         The most severe come first, because a long message names only the first few. `alerted_wall` has the
-        time of each service's first unconfirmed alert. `announced` has the ledger's incidents whose alerts
-        still stand: after a recovery, no acknowledgement holds an outage back.
+        time of each service's first unconfirmed alert.
         """
         context = self._context
         if context is None:
@@ -193,26 +187,24 @@ class LocalIncidents:
             ):
                 items.setdefault(item.incident, []).append(item)
         opened = filter(None, map(self._state.open_incident, own.down))
-        acknowledged = {
-            name for name, wait in self._waits.items() if wait.is_acknowledged and wait.incident in announced
-        }
         unmuted = [
             incident
             for incident in opened
             if incident.muted is None and is_outage(incident.service, incident.level)
-            if incident.service not in acknowledged
         ]
-        self._due_boot = {
-            incident.number: self._due_boot.get(incident.number, context.now.boot) for incident in unmuted
-        }
+        keys = {incident.number: _alerts_key(incident) for incident in unmuted}
+        self._due_boot = {key: self._due_boot.get(key, context.now.boot) for key in keys.values()}
         for incident in sorted(unmuted, key=lambda incident: incident.severity.rank):
-            first = escalation.first_alert(context, incident, items.get(incident.number, []))
+            mine, problem = items.get(incident.number, []), incident.problem
+            first = escalation.first_alert(context, incident, mine)
+            # The time between failures does not count. `step_times_s` leaves out that since `first`.
+            well_s = problem.well_s if problem and not (first or problem.has_rung) else 0.0
             elapsed_s = max(
-                context.now.boot - self._due_boot[incident.number],
-                context.now.wall - alerted_wall.get(incident.service, context.now.wall),
+                context.now.boot - self._due_boot[keys[incident.number]],
+                context.now.wall - alerted_wall.get(incident.service, context.now.wall) - well_s,
                 escalation.elapsed_since_s(context, first) if first else 0.0,
             )
-            due_s = active_hours.due_s(context, incident, elapsed_s, items.get(incident.number, []))
+            due_s = escalation.step_times_s(context, incident, elapsed_s, mine)
             for call, step in escalation.due_steps(incident, due_s, elapsed_s):
                 yield DueStep(incident, call.channel, step)
 
@@ -226,10 +218,6 @@ class LocalIncidents:
         view = replace(context.view, held_verdicts=self._held, started_boot=started_boot)
         return Context(state, context.settings, view, context.now, own_votes=self._votes)
 
-    def _is_down(self, subject: str) -> bool:
-        incident = self.opened(subject)
-        return incident is not None and incident.level is Level.DOWN
-
     def _verdicts(self, context: Context, own: OwnVotes) -> dict[str, HeldVerdict]:
         """This peer's votes as Verdicts. Repeated probes have confirmed them, so they count at once."""
         opened = {incident.service for incident in self._state.incidents.values() if incident.is_open}
@@ -238,15 +226,19 @@ class LocalIncidents:
         verdicts = {
             **dict.fromkeys(opened, Verdict(level=None, reason="")),
             **{
-                name: Verdict(level=Level.UP, reason="")
+                name: _verdict(Level.UP, own.failed_lately.get(name))
                 for name in own.up
                 if name in opened or name in needed
             },
             # The warning is the ledger's. Here the incident ends with its outage, so that the next is new.
-            **{name: Verdict(level=Level.UP, reason="") for name in own.warned if self._is_down(name)},
             **{
-                name: Verdict(
-                    level=levels.get(name, Level.DOWN), reason=vote.text, since_wall=vote.since_wall
+                name: _verdict(Level.UP if self.has_outage(name) else Level.DEGRADED, vote)
+                for name, vote in own.warned.items()
+                if name in opened
+            },
+            **{
+                name: replace(
+                    _verdict(levels.get(name, Level.DOWN), vote), reason=vote.text, since_wall=vote.since_wall
                 )
                 for name, vote in own.down.items()
             },
@@ -259,23 +251,21 @@ class LocalIncidents:
         return held
 
 
-def _without_courses(context: Context) -> State:
-    """The ledger as a lone peer continues it, which follows no course.
+def _verdict(level: Level, vote: Vote | None) -> Verdict:
+    recent = vote.recent if vote else None
+    if not (vote and recent):
+        return Verdict(level=level, reason="")
+    is_by_turns = recent.is_ongoing and bool(vote.failed_probes)
+    return Verdict(level=level, reason="", is_by_turns=is_by_turns, failed_wall=recent.last_wall)
 
-    An incident is left out if a failure would be news, so that this opens another, without alerts or an
-    acknowledgement. waits.py follows its end.
-    """
-    state = context.state
-    known, rows = dict(state.incidents), dict(state.services)
-    for number, incident in state.incidents.items():
-        if not (incident.is_open and (problem := incident.problem)):
-            continue
-        if is_failure_news(incident, context.settings):
-            del known[number]
-            rows[incident.service] = replace(rows[incident.service], open=False)
-        else:
-            known[number] = replace(incident, since_wall=problem.since_wall, is_flapping=False, course=UNSET)
-    return replace(state, incidents=known, services=rows)
+
+def _alerts_key(incident: Incident) -> _AlertsKey:
+    return _key(incident.number, incident.outage_number, incident.level, incident.problem)
+
+
+def _key(number: int, outage_number: int, level: Level, problem: Problem | None) -> _AlertsKey:
+    """An earlier release may have named no outage, which adoption.py then calls the first."""
+    return number, outage_number or int(level is Level.DOWN), problem.rings if problem else 0
 
 
 @per_pass
@@ -290,7 +280,7 @@ def _has_voted(incident: Incident, state: State, peer: str) -> bool:
     return any(vote.suspect or vote.opinion in (Opinion.DOWN, Opinion.DEGRADED) for vote in votes)
 
 
-def _applied(state: State, commands: Iterable[Command], own: OwnVotes) -> State:
+def _applied(state: State, commands: Iterable[Command]) -> State:
     """The state after these transitions, without notifications or closed incidents."""
     transaction = Transaction(state)
     for command in commands:
@@ -298,16 +288,6 @@ def _applied(state: State, commands: Iterable[Command], own: OwnVotes) -> State:
             decisions.transition(transaction, replace(command, notice=None, unsent=()))
         elif isinstance(command, Open | Shift):
             decisions.transition(transaction, replace(command, drafts=()))
-    # An outage during a warning has its own start.
-    for subject, vote in own.down.items():
-        before, after = state.open_incident(subject), transaction.state.open_incident(subject)
-        if (
-            before
-            and after
-            and not after.alert
-            and incidents.move(before.level, after.level) is Move.WORSENED
-        ):
-            transaction.put_incident(replace(after, since_wall=vote.since_wall, grouped=None))
     known = transaction.state.incidents
     return replace(
         transaction.state,
@@ -326,7 +306,7 @@ class LedgerAlerts:
         self._left: dict[tuple[outbox.About, str], list[Notification]] = {}
         self._open: dict[tuple[str, str], float] = {}
         """By service and channel, up to when an open alert replaces unconfirmed ones."""
-        self._steps: dict[tuple[int, str], int] = {}
+        self._steps: dict[tuple[_AlertsKey, str], int] = {}
         self._ends: dict[tuple[str, str], list[Notification]] = {}
         # An earlier incident of the cluster is not about this loss of the majority.
         items = [
@@ -341,9 +321,12 @@ class LedgerAlerts:
         for item in shown.maybe_delivered:
             self._left.setdefault((item.about, item.channel), []).append(item)
         for item in shown.delivered:
-            if outbox.is_problem_open(state, item):
+            # A program gets the recoveries of a problem that stays open.
+            ends = self._ends.get((item.service, item.channel), ())
+            has_ended = any(end.about == item.about and end.order > item.order for end in ends)
+            if outbox.is_problem_open(state, item) and not has_ended:
                 self._note_open_alert(item)
-        self.incidents = {number for number, _ in self._steps}
+        self.incidents = {key[0] for key, _ in self._steps}
         """The numbers of the incidents that were announced as down on any channel."""
 
     def _note_open_alert(self, item: Notification) -> None:
@@ -351,16 +334,15 @@ class LedgerAlerts:
         until_wall = math.inf if is_outage(item.service, item.notice.level) else item.created_wall
         lane = item.service, item.channel
         self._open[lane] = max(until_wall, self._open.get(lane, until_wall))
-        if is_outage(item.service, item.notice.level) and (
-            item.notice.outage or item.kind is not NoticeKind.FLAPPING
-        ):
+        if is_outage(item.service, item.notice.level):
             step = item.notice.step if item.kind is NoticeKind.ESCALATION else 0
-            for key in ((item.incident, name) for name in (item.channel, item.notice.instead_of) if name):
+            alerts_key = _key(*item.about, item.notice.level, item.notice.problem or None)
+            for key in ((alerts_key, name) for name in (item.channel, item.notice.instead_of) if name):
                 self._steps[key] = max(step, self._steps.get(key, 0))
 
     def covers(self, due: DueStep) -> bool:
         """True if the channel, or its fallback, has received this step."""
-        return self._steps.get((due.incident.number, due.channel), -1) >= due.step
+        return self._steps.get((_alerts_key(due.incident), due.channel), -1) >= due.step
 
     def sent_wall(self, subject: str, channel: str) -> float:
         """The creation time of the last alert that the channel received for the latest incident, or 0.0."""

@@ -57,7 +57,7 @@ class SeenOutages:
         ongoing = {
             private.service(subject).incident: incident
             for subject, incident in self._open.items()
-            if subject in own.down or incident.is_flapping or incident.level is not Level.DOWN
+            if subject in own.down or incident.level is not Level.DOWN
         }
         ended = dict(enumerate(self._ended.values(), private.last_incident + 1))
         return replace(

@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from watchtower.core.alerting.groups import is_in_group_wait, route_of
+from watchtower.core.history.downtime import status_since_wall
 from watchtower.core.model import Level
 from watchtower.core.quorum_loss.context import StepContext
 from watchtower.core.quorum_loss.details import described
@@ -48,9 +49,8 @@ def pending_messages(
     turns = step.turns
     if not (step.is_sender() or step.reported_kinds):
         return
-    sent = SentAlerts(
-        step.context, alerts, frozenset((*(turns.maybe_outdated or ()), *_outdated_notices(step, alerts)))
-    )
+    outdated = frozenset((*(turns.maybe_outdated or ()), *_outdated_notices(step, alerts)))
+    sent = SentAlerts(step.context, alerts, outdated, step.incidents.rung_walls())
     notice = CLUSTER_SUBJECT, step.primary
     # The notice says where alerts come from, so it waits while that is known only from an earlier round.
     is_known = all(peer == turns.alerter or turns.others.is_current(peer) for peer in step.scope.elsewhere)
@@ -59,7 +59,9 @@ def pending_messages(
         yield PendingMessage(content=Content.NO_MAJORITY, channel=step.primary, subjects=(CLUSTER_SUBJECT,))
     if step.may_alert_alone(of_posted=False) and step.is_sender():
         for due in (due for due in step.incidents.missed if step.scope.covers(due.incident.service)):
-            unsent.wait(due.incident.service, due.channel, (due.incident.since_wall, step.context.now.wall))
+            unsent.wait(
+                due.incident.service, due.channel, (status_since_wall(due.incident), step.context.now.wall)
+            )
     needed: dict[PendingMessage, dict[str, None]] = {}
     for due in _due(step, sent):
         subject, key = due.incident.service, (due.incident.service, due.channel)
@@ -67,7 +69,7 @@ def pending_messages(
         if sent.steps.get(key, -1) >= due.step or (is_announced and not turns.is_behind):
             continue
         if not is_announced and would_be_missed(step, due):
-            unsent.wait(*key, (due.incident.since_wall, step.context.now.wall))
+            unsent.wait(*key, (status_since_wall(due.incident), step.context.now.wall))
         kind = PendingMessage(
             content=Content.DOWN,
             channel=due.channel,
@@ -154,7 +156,7 @@ def _due(step: StepContext, sent: SentAlerts) -> Iterator[DueStep]:
     """
     kinds = step.reported_kinds
     announced = set() if step.turns.is_behind else step.ledger.incidents
-    for due in step.incidents.due(step.scope.narrowed(step.own), sent.first_wall, announced) if kinds else ():
+    for due in step.incidents.due(step.scope.narrowed(step.own), sent.first_wall) if kinds else ():
         incident = due.incident
         if is_posted(incident.service) not in kinds or step.settings.traits(due.channel).must_be_fed:
             continue

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Final
 
@@ -25,10 +25,15 @@ class SentAlerts:
 
     `steps` has the latest escalation step that the channel or its fallback received. `forwarded` has those
     that only a last-resort channel received. `first_wall` has the time of each subject's first alert.
+    Those from before a subject's time in `rung_walls` are left out.
     """
 
     def __init__(
-        self, context: Context, alerts: Iterable[UnconfirmedAlert], maybe_outdated: frozenset[str]
+        self,
+        context: Context,
+        alerts: Iterable[UnconfirmedAlert],
+        maybe_outdated: frozenset[str],
+        rung_walls: Mapping[str, float],
     ) -> None:
         self.steps: dict[tuple[str, str], int] = {}
         self.forwarded: set[tuple[str, str]] = set()
@@ -36,6 +41,8 @@ class SentAlerts:
         for alert in (alert for alert in alerts if alert.subjects and alert.id not in maybe_outdated):
             is_own = alert.taken_by in own_chain(context, alert.channel)
             for subject in subjects_in(alert, OPEN):
+                if alert.at_wall < rung_walls.get(subject, -math.inf):
+                    continue
                 self.first_wall[subject] = min(alert.at_wall, self.first_wall.get(subject, math.inf))
                 self.steps.setdefault((subject, alert.taken_by), 0)
                 if is_own:

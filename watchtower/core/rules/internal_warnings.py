@@ -10,7 +10,16 @@ import re
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
-from watchtower.core.model import DOWN_FOR_SOME, OF_THE_PROBE, Evidence, Incident, Level, Opinion, Vote
+from watchtower.core.model import (
+    DOWN_FOR_SOME,
+    OF_THE_PROBE,
+    SOME_REQUESTS_FAIL,
+    Evidence,
+    Incident,
+    Level,
+    Opinion,
+    Vote,
+)
 from watchtower.core.probing import redundancy
 from watchtower.core.probing.clauses import EXPIRY_FIELDS
 from watchtower.core.probing.conditions import Condition, condition_name
@@ -31,7 +40,9 @@ def is_by_votes(
     service: Service, level: Level | None, votes: Iterable[Vote], voter_count: int, incident: Incident | None
 ) -> bool:
     """True if the service would be up without its internal warnings."""
-    if level not in _MILD or DOWN_FOR_SOME in _failing_conditions(incident):
+    if level not in _MILD or not _failing_conditions(incident).isdisjoint(
+        (DOWN_FOR_SOME, SOME_REQUESTS_FAIL)
+    ):
         return False
     failing = [vote for vote in votes if vote.opinion in _FAILING]
     others = [vote for vote in failing if not _is_internal(service, vote.conditions or (), vote)]

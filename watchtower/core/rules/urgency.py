@@ -19,6 +19,7 @@ from watchtower.core.records.certificates import is_certificate
 from watchtower.core.records.prometheus import is_posted
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX
 
+FLAPPING_TEXT: Final = "keeps failing, so its recovery is announced only when it is stable"
 FAILING: Final = (Level.DOWN, Level.PARTIAL, Level.DEGRADED)
 """The failing statuses, worst first."""
 BUNDLED_MIN: Final = 3
@@ -221,9 +222,9 @@ def symptom(seen: Iterable[_Seen]) -> str:
 
 
 def urgency_of(incident: _Incident) -> Urgency:
-    """The urgency of an open incident by itself. Nobody has chosen to mute one that is delayed or flaps."""
+    """The urgency of an open incident by itself. Nobody has chosen to mute one that is delayed."""
     why = incident.withheld.why if incident.withheld else None
-    if why in (None, MuteReason.HELD, MuteReason.FLAPPING):
+    if why in (None, MuteReason.HELD):
         return Urgency.ACKNOWLEDGED if incident.ack else Urgency.OPEN
     return Urgency.MAINTENANCE if why == MuteReason.MAINTENANCE else Urgency.MUTED
 
@@ -238,13 +239,6 @@ def end_due_text(incident: _Incident, at: str) -> str:
     else:
         end = f"{'its recovery' if is_up else 'the end of the outage'} will be announced"
     return f"{state}; {why}{end} at {at} unless it fails again"
-
-
-def flapping_text(incident: _Incident) -> str:
-    """What flapping means for the notifications of an incident."""
-    if incident.withheld and incident.withheld.why == MuteReason.FLAPPING:
-        return "notified once, and again when it is stable"
-    return "keeps failing, so its recovery is announced only when it is stable"
 
 
 def _problem(subject: str, level: str, incident: _Incident | None) -> Problem:

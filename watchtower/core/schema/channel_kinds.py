@@ -36,6 +36,8 @@ class Traits(Struct, frozen=True, kw_only=True):
     """Its format has no summary of missed outages, which therefore arrives as their recovery."""
     can_be_slowed: bool = True
     """Its messages may be spaced out and combined to keep the default hourly limit."""
+    follows_each_failure: bool = False
+    """It gets each outage and each recovery at once, also of a service that keeps failing."""
     must_be_fed: bool = False
     """It raises an alarm when the reminders stop, so nothing may hold them back."""
     shows_nothing: bool = False
@@ -63,8 +65,11 @@ _KINDS: Final = (
     ({"slack"}, {"is_read_later": True, "can_be_edited": True}),
     ({"mailto", "mailtos"}, {"is_read_later": True, "has_slow_delivery": True}),
     (PAGERS, {"has_pages": True, "wakes_on_call": True, "shows_only_alerts": True}),
-    (WEBHOOKS, {"is_for_people": False, "is_read_later": True}),
-    (_BROKERS_AND_LOGS, {"is_for_people": False}),
+    (WEBHOOKS, {"is_read_later": True}),
+    (
+        WEBHOOKS | _BROKERS_AND_LOGS,
+        {"is_for_people": False, "can_be_slowed": False, "follows_each_failure": True},
+    ),
     (
         {_ALERTMANAGER},
         {
@@ -72,9 +77,19 @@ _KINDS: Final = (
             "lists_whole_group": True,
             "takes_summary_for_recovery": True,
             "can_be_slowed": False,
+            "follows_each_failure": False,
         },
     ),
-    ({_SWITCH}, {"is_for_people": False, "can_be_slowed": False, "must_be_fed": True, "shows_nothing": True}),
+    (
+        {_SWITCH},
+        {
+            "is_for_people": False,
+            "can_be_slowed": False,
+            "follows_each_failure": False,
+            "must_be_fed": True,
+            "shows_nothing": True,
+        },
+    ),
 )
 """Each kind: the URL schemes or the key that make a channel one, and where it differs from the defaults."""
 

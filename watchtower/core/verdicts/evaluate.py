@@ -42,7 +42,7 @@ from watchtower.core.rules.chaos_builtin import outage_verdicts
 from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import CLUSTER_SUBJECT, PEER_PREFIX, Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
-from watchtower.core.verdicts import certificates, other_configs, quorum, route53, unknown
+from watchtower.core.verdicts import certificates, other_configs, quorum, route53, some_requests, unknown
 from watchtower.core.verdicts.chaos import experiment_verdicts
 from watchtower.core.verdicts.heartbeats import (
     FUTURE_MAX_S,
@@ -195,7 +195,10 @@ def evidence(service: Service, state: State, view: View, now: Instant) -> tuple[
         peer: vote_of(state, peer, service, ineligible_for(service, state, peer, view, now), view)
         for peer in placement.voters(state, service)
     }
-    is_intermittent = quorum.failed_probes([vote for vote, reason in votes.values() if not reason])
+    counted = [vote for vote, reason in votes.values() if not reason]
+    was_reported = some_requests.is_reported(state.open_incident(service.name))
+    some = some_requests.failing(counted, len(votes), was_reported=was_reported)
+    is_intermittent = quorum.failed_probes(counted, fails_some=bool(some))
     seen: list[Evidence] = []
     for peer, (vote, reason) in votes.items():
         if reason:
@@ -250,7 +253,7 @@ def service_verdict(service: Service, voting: Voters, state: State, view: View, 
     verdict = _by_votes(service, counted, voters, voting, state=state, view=view, now=now)
     incident = state.open_incident(service.name)
     if internal_warnings.is_by_votes(service, verdict.level, counted.values(), len(voters), incident):
-        verdict = replace(verdict, is_internal=True)
+        verdict = replace(verdict, is_internal=not verdict.fails_some_requests)
     if verdict.level is Level.UP and service.kind == "dns":
         return _with_answers(verdict, counted)
     if isinstance(target, PeerTarget):
@@ -324,6 +327,7 @@ def _majority(
         partial_after_s=service.confirm.partial_after_s,
         opened_by=_opened_by(incident, voters, voting, view) if incident and not is_seen_failing else 0,
         is_partial=incident is not None and incident.level is Level.PARTIAL,
+        has_failed_some=some_requests.is_reported(incident),
         recovered_wall=minority_wall,
         probed_within_s=probed_within_s(service),
         outdated_walls=(0.0, 0.0) if incident else _outdated_walls(service, view, now),

@@ -232,9 +232,9 @@ def _is_known_outage(old: HeldVerdict, incident: Incident | None) -> bool:
 
 
 def _worst_opinion(vote: Vote) -> Opinion:
-    """A service whose probes keep failing or end at a login is not like the healthy ones."""
+    """A service whose probes have failed or end at a login is not like the healthy ones."""
     is_at_login = quorum.is_at_login(vote) or quorum.saw_only_login(vote)
-    return Opinion.DOWN if vote.keeps_failing or is_at_login else vote.opinion
+    return Opinion.DOWN if vote.recent or vote.failed_probes or is_at_login else vote.opinion
 
 
 def _sharing_key(

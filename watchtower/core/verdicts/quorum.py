@@ -6,6 +6,7 @@ n = peers configured for the service, q = n // 2 + 1. The first rule that holds:
     down + degraded >= q                           -> degraded
     a down or degraded vote older
         than partial_after                         -> partial
+    q keep seeing separate failures                -> partial (some_requests.py)
     up >= q                                        -> up
     an incident is open that fewer than q votes
         opened, and as many see it up, none fail   -> up
@@ -29,10 +30,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from watchtower.core.formatting import coarse_duration
-from watchtower.core.meanings import PLAIN, VOTE_COUNT, VoteMeaning
+from watchtower.core.meanings import PLAIN, VOTE_COUNT, Meaning, StatusCause, VoteMeaning
 from watchtower.core.model import (
     EVIDENCE_TEXT_MAX,
-    UNANSWERED,
     Awaited,
     Instant,
     Level,
@@ -43,12 +43,14 @@ from watchtower.core.model import (
     Vote,
 )
 from watchtower.core.settings import PEER_PREFIX
+from watchtower.core.verdicts import some_requests
 from watchtower.core.view import STILL_S, View, is_clock_off
 
 _LAST_VOTE: Final = " (its last vote; the peer is not responding)"
 _NONE: Final = dict.fromkeys(Opinion, 0)
 FRESH_S: Final = 15.0
 ONLY_LOGIN: Final = "only a login was seen"
+SOME_FAIL: Final = "some requests fail"
 NO_QUORUM: Final = "no majority"
 RESUMING: Final = "the majority has just returned, waiting for reports"
 
@@ -61,6 +63,7 @@ def judge(
     partial_after_s: float,
     opened_by: int = 0,
     is_partial: bool = False,
+    has_failed_some: bool = False,
     recovered_wall: float = 0.0,
     probed_within_s: float = 0.0,
     outdated_walls: tuple[float, float] = (0.0, 0.0),
@@ -68,10 +71,10 @@ def judge(
     """The status of the eligible `votes` out of `n` configured peers, with its reason.
 
     `opened_by`: how many votes the open incident rests on, 0 when there is none. `is_partial`: that incident
-    is a partial outage. `recovered_wall`: when the failing peers became a minority, 0 if they never were
-    more. A vote from before then says nothing new until its peer has probed again, so it gets
-    `probed_within_s` more. `outdated_walls`: a vote does not cause a partial outage if it counts from after
-    the first of these times, and was cast before the second.
+    is a partial outage. `has_failed_some`: it is known to fail some requests. `recovered_wall`: when the
+    failing peers became a minority, 0 if they never were more. A vote from before then says nothing new until
+    its peer has probed again, so it gets `probed_within_s` more. `outdated_walls`: a vote does not cause a
+    partial outage if it counts from after the first of these times, and was cast before the second.
     """
     counts = _NONE.copy()
     for vote in votes:
@@ -84,7 +87,8 @@ def judge(
         is_outdated = from_wall > outdated_from_wall and vote.since_wall <= outdated_until_wall
         return now_wall - from_wall >= partial_after_s and not is_outdated
 
-    level = _level(counts, n // 2 + 1, is_old=any(map(has_lasted, failing)))
+    some = some_requests.failing(votes, n, was_reported=has_failed_some)
+    level = _level(counts, n // 2 + 1, is_partial=bool(some) or any(map(has_lasted, failing)))
     if level is None and not failing and _have_recovered(votes, opened_by):
         level = Level.UP
     if level is Level.UP and is_partial and _may_be_spreading(votes, counts, n):
@@ -92,11 +96,16 @@ def judge(
     since_wall = min((vote.since_wall for vote in failing), default=0.0)
     # One peer may have seen it down for days before a majority does.
     down_walls = sorted(vote.since_wall for vote in failing if vote.opinion is Opinion.DOWN)[: n // 2 + 1]
-    counted = failed_probes(votes) if level is Level.PARTIAL else None
+    counted = failed_probes(votes, fails_some=bool(some)) if level is Level.PARTIAL else None
     reason, meaning = reason_for(level, counts, n), PLAIN
     is_only_login = level is Level.UP and 2 * sum(map(saw_only_login, votes)) > counts[Opinion.UP]
-    if counted:
-        reason = f"some requests fail: {failed_probes_text(counted)}"
+    if some and level is Level.PARTIAL:
+        last = max(some, key=lambda one: one.last_wall).text
+        reason = f"{SOME_FAIL} ({last})" + (f": {failed_probes_text(counted)}" if counted else "")
+        meaning = Meaning(status=StatusCause.SOME_REQUESTS, detail=last)
+        since_wall = min(filter(None, (since_wall, *(one.since_wall for one in some))), default=0.0)
+    elif counted:
+        reason = f"{SOME_FAIL}: {failed_probes_text(counted)}"
     elif is_only_login:
         reason += f", but {ONLY_LOGIN}"
     elif level not in (None, Level.UNKNOWN):
@@ -109,7 +118,9 @@ def judge(
         counts=counts,
         awaits=Awaited.OPEN_PATH if level is None and sum(map(is_at_login, votes)) > n // 2 else None,
         down_wall=down_walls[-1] if down_walls else 0.0,
-        keeps_failing=any(vote.keeps_failing for vote in _intermittent(votes)),
+        is_by_turns=some_requests.are_by_turns(votes),
+        failed_wall=some_requests.failed_wall(votes),
+        fails_some_requests=bool(some) and level is not Level.DOWN,
         saw_only_login=is_only_login,
     )
 
@@ -124,23 +135,13 @@ def saw_only_login(vote: Vote) -> bool:
     return vote.opinion is Opinion.UP and vote.kind is ResultKind.STATUS and not vote.suspect
 
 
-def failed_probes(votes: Sequence[Vote]) -> tuple[int, int] | None:
-    """The highest count of a peer, if one sees the service down and it fails some of its requests.
+def failed_probes(votes: Sequence[Vote], *, fails_some: bool) -> tuple[int, int] | None:
+    """The highest count of a peer, if the service `fails_some` of its requests, or one sees it down.
 
     A balancer that takes turns may give that peer the dead backend every time, so any peer's count will do.
     """
-    if not any(vote.opinion is Opinion.DOWN for vote in votes):
-        return None
-    return max((vote.failed_probes for vote in _intermittent(votes) if vote.failed_probes), default=None)
-
-
-def _intermittent(votes: Sequence[Vote]) -> list[Vote]:
-    """The votes which show that the service fails some of its requests.
-
-    Probes that get no answer from one peer alone may be lost on that peer's way to it.
-    """
-    counting = [vote for vote in votes if vote.failed_probes]
-    return [vote for vote in counting if len(counting) > 1 or vote.kind not in UNANSWERED]
+    is_failing = fails_some or any(vote.opinion is Opinion.DOWN for vote in votes)
+    return max(some_requests.by_turns(votes), default=None) if is_failing else None
 
 
 def failed_probes_text(counted: tuple[int, int]) -> str:
@@ -167,13 +168,13 @@ def counts_from_wall(vote: Vote, recovered_wall: float, probed_within_s: float) 
     return recovered_wall + probed_within_s if is_left_over else vote.since_wall
 
 
-def _level(counts: dict[Opinion, int], q: int, *, is_old: bool) -> Level | None:
-    """The first four rules above. `q` is the majority; `is_old` means that a failing vote has lasted."""
+def _level(counts: dict[Opinion, int], q: int, *, is_partial: bool) -> Level | None:
+    """The first five rules above. `q` is the majority."""
     if counts[Opinion.DOWN] >= q:
         return Level.DOWN
     if counts[Opinion.DOWN] + counts[Opinion.DEGRADED] >= q:
         return Level.DEGRADED
-    if is_old:
+    if is_partial:
         return Level.PARTIAL
     if counts[Opinion.UP] >= q:
         return Level.UP

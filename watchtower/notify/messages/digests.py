@@ -64,8 +64,12 @@ OTHER_RUNBOOKS_MAX: Final = 2
 _LEVELS: Final = (Level.DOWN, Level.DEGRADED, Level.PARTIAL, Level.UNKNOWN, Level.UP)
 _IN_TITLE: Final = ("alertname", "instance")
 _PREFERRED: Final = ("pod", "namespace", "reason", "container", "node", "device", "mountpoint")
-_BEFORE_LEVEL: Final = {NoticeKind.REMINDER: "STILL ", NoticeKind.WORSENED: "now "}
-_ADVERBS: Final = {NoticeKind.REMINDER: "still", NoticeKind.WORSENED: "now"}
+_BEFORE_LEVEL: Final = {
+    NoticeKind.REMINDER: "STILL ",
+    NoticeKind.WORSENED: "now ",
+    NoticeKind.SETTLED: "again ",
+}
+_ADVERBS: Final = {NoticeKind.REMINDER: "still", NoticeKind.WORSENED: "now", NoticeKind.SETTLED: "again"}
 
 
 _Dependents = dict[str, tuple[str, list[str]]]
@@ -326,7 +330,8 @@ def _headline(lead: _Row, other_count: int) -> str:
     if item.kind is NoticeKind.FLAPPING:
         predicate = "is flapping"
     else:
-        predicate = wording.phrase(item.service, item.notice.level, _ADVERBS.get(item.kind, ""))
+        adverb, is_intermittent = _ADVERBS.get(item.kind, ""), wording.is_intermittent(item.notice)
+        predicate = wording.phrase(item.service, item.notice.level, adverb, is_intermittent=is_intermittent)
     headline = f"{wording.opening(item.service, lead.full)} {predicate}"
     headline += wording.unconfirmed(item.notice, is_alone=lead.is_alone)
     if other_count:
@@ -726,7 +731,7 @@ def _line(row: _Row) -> str:
         line += f" ({cause})"
     if failed_probes := wording.failed_probes(item.notice.evidence):
         line += f", {failed_probes}"
-    if item.kind is not NoticeKind.FLAPPING and item.notice.problem and item.notice.problem.flapping:
+    if item.kind is not NoticeKind.FLAPPING and item.notice.problem and item.notice.problem.is_flapping:
         line += ", keeps failing"
     line += wording.unconfirmed(item.notice)
     if row.is_unacknowledged:

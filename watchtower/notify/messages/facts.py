@@ -18,7 +18,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from watchtower.core import indexes
-from watchtower.core.alerting import delivery, flapping, groups, mentions
+from watchtower.core.alerting import delivery, groups, mentions
 from watchtower.core.alerting.context import severity
 from watchtower.core.alerting.incidents import Ending
 from watchtower.core.alerting.muting import Silences
@@ -333,9 +333,6 @@ class IncidentFacts(Struct, frozen=True, kw_only=True):
     """The parts that this failure has made single points of failure."""
     previous: Incident | None = None
     """For the first alert, the subject's previous incident."""
-    flap_count: int = 0
-    """For a notice of flapping, the changes of status within the window."""
-    flap_window_s: float = 0.0
     channel_trouble: str = ""
     """For the incident of a channel, its latest error."""
     undelivered: tuple[Notification, ...] = ()
@@ -369,11 +366,6 @@ def of_incident(
         facts = replace(facts, incident=replace(incident, ack=None))  # that is the outage's
     elif item.kind is NoticeKind.FIRING and incident and is_first_problem:
         facts = replace(facts, previous=_previous_incident(incident, state))
-    if item.kind is NoticeKind.FLAPPING:
-        window_s = flapping.flap_window_s(subject, settings)
-        at_wall = item.notice.at_wall
-        count = sum(at_wall - window_s < turn <= at_wall for turn in _turns(item, state))
-        facts = replace(facts, flap_count=count, flap_window_s=window_s)
     return replace(
         facts,
         root_causes=_root_causes(item, _current_causes(state, settings), state),
@@ -385,15 +377,6 @@ def of_incident(
         undelivered=_undelivered_by(subject, state),
         advice=route53.advice(finding_of(item.notice.evidence)) or chaos.advice(subject, state),
     )
-
-
-def _turns(item: Notification, state: State) -> set[float]:
-    """The times at which the subject began or ceased to fail as the item says."""
-    row, problem = state.service(item.service), item.notice.problem
-    if not problem:
-        return set(row.turns)
-    failures = row.outages if problem.number else row.warnings
-    return {problem.failed_wall, *(wall for failure in failures or () for wall in failure)}
 
 
 def _still_muted(

@@ -158,13 +158,11 @@ class _Context(Struct, frozen=True):
     @property
     def is_intermittent(self) -> bool:
         """True for a partial outage of a service that fails some of its requests."""
-        return self.notice.level is Level.PARTIAL and bool(wording.failed_probes(self.notice.evidence))
+        return wording.is_intermittent(self.notice)
 
     def phrase(self, adverb: str = "") -> str:
         """The status as a predicate, such as `is down`."""
-        if self.is_intermittent:
-            return f"{adverb} fails some of its requests".lstrip()
-        return wording.phrase(self.subject, self.notice.level, adverb)
+        return wording.phrase(self.subject, self.notice.level, adverb, is_intermittent=self.is_intermittent)
 
     def sentence(self, predicate: str) -> str:
         """The name and the predicate, such as `Peer b is down`."""
@@ -209,6 +207,8 @@ def _changed(context: _Context) -> _Opening:
     if notice.outage:
         return replace(opening, remark="It has failed again.")
     down = next((vote for vote in notice.evidence if vote.opinion is Opinion.DOWN), None)
+    if down is None and (context.is_intermittent or wording.failed_probes(notice.evidence)):
+        return replace(opening, remark="Some of its requests fail.")
     if down is None:
         return replace(opening, remark="Another of its conditions fails.")
     seen = f"Peer {clean(down.peer, NAME_MAX)} sees it down"
@@ -230,22 +230,19 @@ def _escalation(context: _Context) -> _Opening:
 
 
 def _flapping(context: _Context) -> _Opening:
-    facts = context.facts
-    predicate = "is flapping"
-    if facts.flap_count > 1:
-        predicate += f": {facts.flap_count} changes in {rounded_duration(facts.flap_window_s)}"
-    remark = "The next notification will be sent once it is stable."
-    if facts.is_alone:  # no message says that it has settled while it is down
-        remark = "Its recovery will be reported once it is stable."
-    elif context.notice.problem:
-        remark = f"It {context.phrase()} again. Further failures are reported only if one lasts."
-    return _Opening("FLAPPING", f"[FLAPPING] {context.name}", predicate, remark, Tone.WARNING)
+    remark = f"It {context.phrase()} again. Further failures are reported only if one lasts."
+    if context.is_intermittent:
+        remark = f"It {context.phrase()}. An outage is reported again only if it lasts."
+    return _Opening("FLAPPING", f"[FLAPPING] {context.name}", "is flapping", remark, Tone.WARNING)
 
 
 def _settled(context: _Context) -> _Opening:
-    flapped = rounded_duration(context.notice.at_wall - context.began_wall)
-    title = f"[SETTLED] {context.name} {context.level} after {flapped} of flapping"
-    return _Opening("SETTLED", title, f"has stopped flapping and {context.phrase()}")
+    problem = context.notice.problem
+    lasted = rounded_duration(
+        context.notice.at_wall - (problem.failed_wall if problem else context.began_wall)
+    )
+    title = f"[SETTLED] {context.name} {context.level} again for {lasted}"
+    return _Opening("SETTLED", title, f"{context.phrase()} again, for {lasted} now")
 
 
 _OPENINGS: Final[dict[NoticeKind, Callable[[_Context], _Opening]]] = {
@@ -281,7 +278,7 @@ def _alert(context: _Context, opening: _Opening) -> Message:
     ):
         title += f" ({short_cause})"
     failed_probes = wording.failed_probes(notice.evidence)
-    is_counted = failed_probes and (context.is_intermittent or opening.evidence)
+    is_counted = context.is_intermittent or (failed_probes and opening.evidence)
     score = failed_probes if is_counted else wording.score(notice.evidence, news)
     subject_parts = [title, score + unconfirmed]
     sentences = (
@@ -295,7 +292,7 @@ def _alert(context: _Context, opening: _Opening) -> Message:
         remark = f"{remark} It is {risk}.".lstrip()
 
     summary = headline
-    if context.cause and facts.item.kind not in (NoticeKind.FLAPPING, NoticeKind.SETTLED):
+    if context.cause and facts.item.kind is not NoticeKind.FLAPPING:
         summary += f": {context.cause}"
     needs = need_warnings.of_alert(facts.need_warnings, notice.at_wall, context.settings)
     return Message(
@@ -609,7 +606,7 @@ def _began_and_lasted(context: _Context) -> tuple[Fact, ...]:
     if not context.began_wall:
         return ()
     problem = context.notice.problem
-    failures = f" in total, in {problem.failures} failures" if problem and problem.failures > 1 else ""
+    failures = f" in total, in {problem.failures} failures" if problem and problem.well_s else ""
     times = (BEGAN, context.time(context.began_wall)), ("Lasted", context.lasted + failures)
     if not problem or not 0 < problem.well_wall < context.notice.at_wall:
         return times

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from watchtower.core.alerting.context import with_problem
 from watchtower.core.meanings import PLAIN, VOTE_COUNT
 from watchtower.core.model import (
     Evidence,
@@ -126,6 +127,7 @@ def _notification(
         severity=incident.severity,
         group=outgoing.group or UNSET,
     )
+    notice = with_problem(notice, incident.problem) if incident.since_wall else notice
     return Notification(
         id=str(key),
         order=0,
@@ -150,8 +152,8 @@ def _kind(incident: Incident, outgoing: Outgoing) -> NoticeKind:
         return NoticeKind.EASED if leaves_warning(incident) else NoticeKind.RESOLVED
     if outgoing.is_escalation:
         return NoticeKind.ESCALATION
-    if incident.is_flapping:
-        return NoticeKind.FLAPPING
+    if incident.problem and incident.problem.has_rung:
+        return NoticeKind.SETTLED
     was_milder = any(step.level in (Level.DEGRADED, Level.PARTIAL) for step in incident.timeline)
     return NoticeKind.WORSENED if was_milder and incident.level is Level.DOWN else NoticeKind.FIRING
 

@@ -14,7 +14,6 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from watchtower.core.alerting import problems
 from watchtower.core.alerting.incidents import Ending
 from watchtower.core.dependencies.causes import AffectedServices
 from watchtower.core.dependencies.risk import Threat
@@ -134,10 +133,17 @@ def opening(subject: str, name: str) -> str:
     return name if is_service(subject) else name[:1].upper() + name[1:]
 
 
-def phrase(subject: str, level: Level, adverb: str = "") -> str:
+def phrase(subject: str, level: Level, adverb: str = "", *, is_intermittent: bool = False) -> str:
     """The status as a predicate: `is down`, `is still down`, `still fails from some locations`."""
-    verb, _, rest = _phrase(subject, level).partition(" ")
+    text = "fails some of its requests" if is_intermittent else _phrase(subject, level)
+    verb, _, rest = text.partition(" ")
     return " ".join(filter(None, (verb, adverb, rest) if verb in ("is", "does") else (adverb, verb, rest)))
+
+
+def is_intermittent(record: Notice | Incident) -> bool:
+    """True for a partial outage of a service that fails some of its requests."""
+    is_by_turns = record.meaning.status is StatusCause.SOME_REQUESTS or failed_probes(record.evidence)
+    return record.level is Level.PARTIAL and bool(is_by_turns)
 
 
 def _phrase(subject: str, level: Level) -> str:
@@ -267,6 +273,8 @@ def cause_or_reason(subject: str, evidence: tuple[Evidence, ...], reason: str, m
     """What the peers saw, or else `reason`, except for a probed service, where it only counts votes."""
     if seen := cause(evidence):
         return seen + last_report(subject, meaning)
+    if meaning.status is StatusCause.SOME_REQUESTS:  # the last probe of each peer may have succeeded
+        return clean(meaning.detail, LINE_MAX)
     return "" if evidence and is_service(subject) else clean(reason, LINE_MAX)
 
 
@@ -310,15 +318,12 @@ def failed_probes(evidence: tuple[Evidence, ...]) -> str:
 def flapping_remark(alert: Notification, settings: Settings) -> str:
     """The note on an alert whose end will wait because its problem is flapping; or ""."""
     problem = alert.notice.problem
-    if not (problem and problem.flapping):
+    if not (problem and problem.is_flapping):
         return ""
-    if settings.alerting.flap:
-        return (
-            "It keeps failing, so its end will be reported once it is stable." if problem.is_flapping else ""
-        )
-    wait = rounded_duration(problems.flapping_wait_s(alert.service, problem, settings))
-    opening = "It keeps failing, so its" if problem.is_flapping else "Its"
-    return f"{opening} end will be reported after {wait} without a failure."
+    if alert.outage_number and settings.traits(alert.channel).follows_each_failure and not alert.notice.group:
+        return "It keeps failing."
+    wait = rounded_duration(problem.wait_s)
+    return f"It keeps failing, so its end will be reported after {wait} without a failure."
 
 
 def still_muted(why: Muted) -> str:

@@ -101,8 +101,9 @@ def _of_probe(incident: Incident, settings: Settings, *, follows_outage: bool = 
     service = settings.services.get(subject)
     links = wording.links(subject, settings)
     is_of_service = service is not None and settings.is_monitored(subject)
+    phrase = wording.phrase(subject, incident.level, is_intermittent=wording.is_intermittent(incident))
     annotations = {
-        "summary": f"{wording.name_of(subject, settings)} {wording.phrase(subject, incident.level)}",
+        "summary": f"{wording.name_of(subject, settings)} {phrase}",
         "description": wording.cause_or_reason(subject, incident.evidence, incident.reason, incident.meaning),
         "runbook_url": service.runbook if service else "",
         "dashboard_url": service.dashboard if service else "",

@@ -336,10 +336,7 @@ def _causes(
     services: list[ServiceDoc], incidents: list[Incident], graph: Graph
 ) -> dict[str, tuple[str, ...]]:
     """Root causes by statuses, which change before incidents do and do not depend on muting."""
-    # Under the rules of earlier releases, a flapping cause explains failures even while it is up.
-    recorded = {
-        one.service: Level.DOWN if one.is_flapping and not one.course else one.level for one in incidents
-    }
+    recorded = {one.service: one.level for one in incidents}
     levels = {
         doc.name: doc.verdict if doc.verdict in FAILING else recorded[doc.name]
         for doc in services

@@ -99,9 +99,7 @@ def _makes_headline(problem: Problem) -> bool:
 
 def _is_unstable(problem: Problem) -> bool:
     """True if it is flapping, and nobody has chosen to mute it."""
-    if problem.muted:
-        return problem.muted.why == MuteReason.FLAPPING
-    return problem.is_flapping
+    return problem.is_flapping and not problem.muted
 
 
 def _of_problems(status: StatusDoc, problems: list[Problem]) -> Headline:

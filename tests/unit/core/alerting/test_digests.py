@@ -16,6 +16,7 @@ from support.core.builders import (
     PEERS,
     Book,
     down,
+    for_people,
     instant,
     peer_services,
     service,
@@ -130,6 +131,7 @@ def test_ninety_outages_after_a_busy_hour_are_all_notified(full: bool) -> None:
     """The channel has had its 120 messages, no fallback is there: each outage is notified within a minute."""
     count = 90 if full else 30  # thirty also last for several of the slowed messages
     storm = Storm(count)
+    storm.config = for_people(storm.config)
     storm.run(0.5)
     full = ChannelRow(hour=int(instant(storm.boot).wall // HOUR_S), hour_sent=120)
     storm.book.state = replace(storm.book.state, channels={"chat": full})

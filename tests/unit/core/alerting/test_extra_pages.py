@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 from msgspec.structs import replace
-from support.core.alerter import Alerter, without_courses
+from support.core.alerter import Alerter
 from support.core.builders import WALL
 
 from watchtower.core import phrases
@@ -361,7 +361,6 @@ def test_each_outage_after_an_acknowledged_warning_pages_once() -> None:
 
 
 @pytest.mark.parametrize("is_passed_on", [True, False])
-@without_courses()
 def test_a_worsening_pages_when_the_timeline_has_lost_the_acknowledgement(is_passed_on: bool) -> None:
     """Before an incident has a course, the timeline is the only record."""
     it = (Acknowledging if is_passed_on else OnCall)("notify: web")

@@ -135,7 +135,9 @@ def test_a_brief_outage_is_summarized_where_the_recovery_before_was_given_up(
 ) -> None:
     """Otherwise the last message on that channel would say that it still fires."""
     it = Alerter(
-        tmp_path, "notify: {chat: 'json://c.test', hook: 'json://h.test'}\nroutes: [{notify: [chat, hook]}]"
+        tmp_path,
+        "notify: {chat: 'json://c.test', hook: 'json://h.test'}\nroutes: [{notify: [chat, hook]}]"
+        "\nalerting: {flap: {high: 100%}}",
     )
     it.post("A")
     it.until(10).post("A", lasts_s=0)

@@ -50,6 +50,7 @@ def asked(book, config, boot=101.0, **changes):
 
 def test_each_reason_has_one_rule():
     rules = (
+        *next_message.IF_AN_OUTAGE_AWAITS_ITS_END,
         *next_message.IF_IT_SHOWS_NOTHING,
         *next_message.IF_IT_SHOWS_AN_ALERT,
         *next_message.IF_IT_HAS_NO_NEWS,

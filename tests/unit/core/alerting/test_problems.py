@@ -6,42 +6,20 @@ import re
 
 import pytest
 from msgspec.structs import replace
-from support.core.alerter import without_courses
 from support.core.builders import WALL
-from support.core.checked_passes import CheckedAgenda
-from support.core.day import FILE, PAGED_WARNINGS, VOTES, Day
+from support.core.day import BETWEEN, FILE, PAGED_WARNINGS, VOTES, Day, alert, end, flapping
 
-from watchtower.core import commands as c
-from watchtower.core.commands import Upgrade
 from watchtower.core.formatting import utc
-from watchtower.core.ledger import outbox, pruning
-from watchtower.core.model import COMMAND_VERSION, Level, Matcher, Opinion, ResultKind, Signal, Vote
-from watchtower.core.records.chaos import Run
+from watchtower.core.ledger import pruning
+from watchtower.core.model import (
+    Matcher,
+    Opinion,
+    RecentFailures,
+    ResultKind,
+    Vote,
+)
 from watchtower.notify.message import Tone
 from watchtower.notify.providers.webhook import webhook_body
-
-BETWEEN = pytest.mark.parametrize("well", ["up", "cert"])
-"""What the service is between its outages."""
-
-
-def alert(well: str) -> list[str]:
-    return sorted(["firing" if well == "up" else "worsened", "pager rings"])
-
-
-def end(well: str) -> list[str]:
-    return sorted(["resolved" if well == "up" else "eased", "pager closes"])
-
-
-def flapping(well: str, text: str = FILE) -> Day:
-    """A service whose second outage has followed the end of the first at once, and has had a pause."""
-    day = Day(text)
-    day.be(well, 5)
-    assert day.be("down", 10) == alert(well)
-    assert day.be(well, 10 if well == "up" else 40) == end(well)
-    assert day.be("down", 10) == alert(well)
-    assert day.be(well, 20) == []
-    return day
-
 
 # Nothing hides something worse
 
@@ -131,7 +109,7 @@ def test_a_flapping_outage_hides_no_new_warning(well: str, warning: str, kind: s
     news = [one for _ in range(4) for one in day.be("down", 10) + day.be(warning, 50)]
     assert news == ["flapping", kind, "worsened"]
     assert day.incident("shop").ack is not None
-    assert day.be(warning, 75) == ["eased", "pager closes"]
+    assert day.be(warning, 255) == ["eased", "pager closes"]
 
 
 def test_the_acknowledgement_of_a_warning_covers_no_other_condition_after_an_outage() -> None:
@@ -176,8 +154,8 @@ def test_a_return_within_one_interval_is_the_same_outage() -> None:
     day.be("slow", 5)
     day.be("down", 5)
     day.acknowledge("shop")
-    assert [kind for _ in range(12) for kind in day.be("slow", 25) + day.be("down", 30)] == []
-    assert day.be("slow", 29) == []
+    assert [kind for _ in range(12) for kind in day.be("slow", 25) + day.be("down", 30)] == ["flapping"]
+    assert day.be("slow", 299) == []
     assert day.be("slow", 3) == ["eased", "pager closes"]
 
 
@@ -292,7 +270,7 @@ def test_the_fallback_gets_each_outage() -> None:
 
 def test_the_alerts_of_outages_that_have_ended_are_pruned(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pruning, "FINISHED_KEPT", 6)
-    day = Day(FILE + "alerting: {flap: {window: 60, high: 100%}}")
+    day = Day(FILE + "alerting: {flap: {high: 100%}}")
     day.be("cert", 5)
     for _ in range(8):
         assert day.be("down", 5) + day.be("cert", 35) == alert("cert") + end("cert")
@@ -301,169 +279,7 @@ def test_the_alerts_of_outages_that_have_ended_are_pruned(monkeypatch: pytest.Mo
     assert day.be("up", 3) == ["resolved"]
 
 
-# A service that keeps failing is one problem
-
-
-@pytest.mark.slow
-@BETWEEN
-def test_a_service_that_keeps_failing_keeps_its_page_and_acknowledgement(well: str) -> None:
-    day = flapping(well)
-    assert "It keeps failing" in day.last().summary
-    day.acknowledge("shop")
-    news = [kind for _ in range(10) for kind in day.be("down", 60) + day.be(well, 70)]
-    assert news == ["flapping"]
-    assert day.incident("shop").level is (Level.UP if well == "up" else Level.DEGRADED)
-    assert day.be(well, 65) == []
-    assert day.be(well, 10) == end(well)
-
-
-@pytest.mark.slow
-@BETWEEN
-def test_the_third_outage_in_half_an_hour_waits_for_twice_the_longest_gap(well: str) -> None:
-    day = Day()
-    day.be(well, 5)
-    for gap_s in (200, 100):
-        assert day.be("down", 10) + day.be(well, gap_s) == alert(well) + end(well)
-    assert day.be("down", 10) + day.be(well, 390) == alert(well)
-    assert day.be(well, 15) == end(well)
-
-
-@pytest.mark.slow
-@BETWEEN
-def test_the_escalation_runs_only_while_the_service_fails(well: str) -> None:
-    day = flapping(well)
-    assert [kind for _ in range(3) for kind in day.be("down", 90) + day.be(well, 35)] == ["flapping"]
-    assert day.be("down", 30) == ["standby rings"]
-
-
-@pytest.mark.slow
-@BETWEEN
-def test_a_failure_that_lasts_settles_the_flapping_once(well: str) -> None:
-    day = flapping(well)
-    day.acknowledge("shop")
-    assert day.be("down", 115) == ["flapping"]
-    assert day.be("down", 10) == ["pager rings", "settled"]
-    assert day.incident("shop").ack is None
-    assert day.be("down", 285) == []
-    assert day.be("down", 15) == ["standby rings"]
-    day.acknowledge("shop")
-    assert day.be(well, 60) + day.be("down", 200) == []
-    assert day.be(well, 130) == sorted([*end(well), "pager closes", "standby closes"])
-
-
-def test_a_flapping_outage_of_which_nobody_knows_delays_no_warning() -> None:
-    day = Day()
-    day.silence(400)
-    for _ in range(3):
-        day.be("cert", 120)
-        day.be("down", 10)
-    assert day.be("cert", 15) == ["firing"]
-    assert not day.incident("shop").outage_number
-
-
-def test_a_failure_settles_no_flapping_of_which_nobody_knew() -> None:
-    day = Day()
-    day.silence(100)
-    for status in ("down", "up") * 4:
-        day.be(status, 10)
-    assert day.be("down", 315) == ["firing", "pager rings"]
-    assert day.be("down", 10) == ["standby rings"]
-
-
-def test_a_silence_in_which_it_settles_delays_no_step() -> None:
-    day = flapping("up")
-    day.silence(500)
-    day.be("down", 130)
-    for _ in range(3):
-        day.be("up", 100)
-        day.be("down", 20)
-    assert day.be("down", 305) == ["pager rings", "settled"]
-    assert day.be("down", 10) == ["standby rings"]
-
-
-def test_settling_ends_only_an_acknowledgement_from_before_that_failure() -> None:
-    for failed_s in (0, 60):
-        day = flapping("up")
-        day.be("down", failed_s)
-        day.acknowledge("shop")
-        day.be("down", 130 - failed_s)
-        assert (day.incident("shop").ack is not None) is bool(failed_s)
-
-
-def test_the_end_of_a_silence_pages_nobody_while_the_service_is_well() -> None:
-    day = Day()
-    day.silence(100)
-    assert [kind for _ in range(4) for kind in day.be("down", 10) + day.be("up", 10)] == []
-    assert day.be("up", 60) == []
-    assert day.be("down", 3) == ["firing", "pager rings"]
-
-
-def test_the_outages_of_an_experiment_do_not_count() -> None:
-    day = Day()
-    day.book.state = replace(day.book.state, runs=(Run(id="r", experiment="own", deadline_s=900),))
-    for _ in range(3):
-        assert day.be("down", 5) + day.be("up", 5) == alert("up") + end("up")
-    day.book.state = replace(day.book.state, runs=())
-    assert day.be("down", 5) + day.be("up", 5) == alert("up") + end("up")
-
-
-def test_a_flapping_cause_that_is_up_mutes_nothing() -> None:
-    day = Day()
-    for _ in range(3):
-        day.be("down", 10, "db")
-        day.be("up", 10, "db")
-    assert day.incident("db").is_open
-    assert day.be("down", 10, "app") == ["firing", "pager rings"]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("is_for_warning", [False, True])
-def test_the_acknowledgement_of_a_warning_during_the_wait_covers_no_failure(is_for_warning: bool) -> None:
-    day = flapping("up")
-    if not is_for_warning:
-        day.acknowledge("shop")
-    assert day.be("cert", 20) == ["firing"]
-    if is_for_warning:
-        day.acknowledge("shop")
-    news = [kind for _ in range(4) for kind in day.be("down", 100) + day.be("cert", 20)]
-    assert ("standby rings" in news) is is_for_warning
-    assert (day.incident("shop").ack is None) is is_for_warning
-
-
-def test_an_acknowledged_outage_changes_nothing_about_the_flapping_warning_around_it() -> None:
-    day = Day()
-    for status in ("slow", "up") * 3:
-        day.be(status, 10)
-    day.acknowledge("shop")
-    of_warning = day.incident("shop").ack
-    day.be("down", 200)
-    day.acknowledge("shop")
-    assert day.be("slow", 40) == ["eased", "pager closes"]
-    assert day.incident("shop").ack == of_warning
-
-
-@pytest.mark.slow
-@BETWEEN
-def test_an_acknowledgement_ends_with_a_wait_that_passed_while_no_peer_ran(well: str) -> None:
-    day = flapping(well)
-    day.be("down", 130)
-    day.acknowledge("shop")
-    day.be(well, 20)
-    day.now_s += 86_400
-    assert "changed" in day.be("down", 10)
-    assert "standby rings" in day.be("down", 300)
-
-
-@pytest.mark.slow
-@BETWEEN
-def test_a_file_with_flap_counts_the_changes(well: str) -> None:
-    day = Day(FILE + "alerting: {flap: {window: 10, high: 50%, low: 20%}}")
-    day.be(well, 5)
-    for _ in range(2):
-        assert day.be("down", 5) + day.be(well, 35) == alert(well) + end(well)
-    assert day.be("down", 5) + day.be(well, 35) == alert(well)
-    assert day.be("down", 5) + day.be(well, 290) == ["flapping"]
-    assert day.be(well, 10) == end(well)
+# One peer gets the dead backend
 
 
 def test_a_service_that_fails_some_requests_is_described_so() -> None:
@@ -484,43 +300,19 @@ def test_a_peer_that_always_gets_the_dead_backend_is_not_blamed(well: str) -> No
     """Behind a balancer that takes turns, the probes of another peer fail too, and its rechecks succeed."""
     day = Day()
     day.be(well, 5)
-    in_turn = replace(VOTES.get(well, Vote(opinion=Opinion.UP)), failed_probes=(5, 10))
+    recent = RecentFailures(last_wall=WALL + 5, is_answered=True)
+    in_turn = replace(VOTES.get(well, Vote(opinion=Opinion.UP)), failed_probes=(5, 10), recent=recent)
     day.votes_of = {"a": {"shop": replace(VOTES["down"], since_wall=WALL + 5)}, "c": {"shop": in_turn}}
     day.be(well, 130)
     assert "(HTTP 503) 5 of the last 10 probes failed" in day.last().subject
     assert "of its requests" in day.last().summary
 
 
-def fail_probes(day: Day, well: str, rounds: int, kind: ResultKind = ResultKind.STATUS) -> list[str]:
-    """Once in each interval a probe of one peer fails, and its recheck succeeds."""
-    vote = VOTES.get(well, Vote(opinion=Opinion.UP))
-    vote = replace(vote, kind=kind, suspect=True, failed_probes=(5, 10), keeps_failing=True)
-    news = []
-    for _ in range(rounds):
-        day.votes_of = {"c": {"shop": vote}}
-        news += day.be(well, 1)
-        day.votes_of = {}
-        news += day.be(well, 29)
-    return news
-
-
-@pytest.mark.slow
-def test_an_outage_does_not_end_while_every_second_probe_fails() -> None:
-    for well in ("up", "cert"):
-        day = Day()
-        day.be(well, 5)
-        assert day.be("down", 10) == alert(well)
-        assert fail_probes(day, well, 10) == []
-        assert day.incident("shop").awaits_end
-        assert day.be(well, 85) == []
-        assert day.be(well, 10) == end(well)
-
-
 @pytest.mark.slow
 @BETWEEN
 def test_requests_that_keep_failing_are_no_new_warning_behind_their_outage(well: str) -> None:
     day = flapping(well)
-    vote = replace(VOTES["down"], since_wall=WALL + day.now_s, failed_probes=(5, 10), keeps_failing=True)
+    vote = replace(VOTES["down"], since_wall=WALL + day.now_s, failed_probes=(5, 10))
     day.votes_of = {"c": {"shop": vote}}
     assert day.be(well, 200) == []
     day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=vote.since_wall)}}
@@ -531,18 +323,9 @@ def test_requests_that_keep_failing_are_no_new_warning_behind_their_outage(well:
 @pytest.mark.parametrize(("well", "warning", "kind"), [("up", "cert", "firing"), ("cert", "both", "changed")])
 def test_requests_that_keep_failing_hide_no_new_warning(well: str, warning: str, kind: str) -> None:
     day = flapping(well)
-    vote = replace(VOTES["down"], since_wall=WALL + day.now_s, failed_probes=(5, 10), keeps_failing=True)
-    day.votes_of = {"c": {"shop": vote}}
+    day.votes_of = {"c": {"shop": replace(VOTES["down"], since_wall=WALL + day.now_s, failed_probes=(5, 10))}}
     assert day.be(well, 150) == []
     assert day.be(warning, 5) == [kind]
-
-
-@BETWEEN
-def test_probes_that_one_peer_loses_keep_no_page_open(well: str) -> None:
-    day = Day()
-    day.be(well, 5)
-    day.be("down", 10)
-    assert fail_probes(day, well, 2, ResultKind.TIMEOUT) == end(well)
 
 
 def test_a_reminder_of_the_warning_says_when_the_outage_before_it_ended() -> None:
@@ -583,70 +366,6 @@ def test_an_alert_keeps_its_evidence_while_the_votes_are_missing() -> None:
     assert day.until(25).last().subject == "[DOWN] shop (HTTP 503) 3/3 peers - test"
 
 
-# Incidents that are open at an upgrade
-
-
-def upgraded(*statuses: tuple[str, float], text: str = FILE) -> Day:
-    day = Day(text)
-    day.book.state = replace(day.book.state, gate=18)
-    with without_courses():
-        for status, for_s in statuses:
-            day.be(status, for_s)
-    day.book.must("a", Upgrade(version=COMMAND_VERSION))
-    day.agenda = CheckedAgenda()  # that of the new alerter
-    return day
-
-
-@pytest.mark.parametrize("text", [FILE, PAGED_WARNINGS], ids=["chat", "paged"])
-@pytest.mark.parametrize(
-    "before",
-    [
-        ("down",),
-        ("cert", "down"),
-        ("cert", "down", "cert"),
-        ("down", "cert"),
-        ("cert", "down", "cert", "down"),
-    ],
-    ids="-".join,
-)
-def test_an_outage_from_before_an_upgrade_ends_and_the_next_rings(before: tuple[str, ...], text: str) -> None:
-    day = upgraded(*((status, 50) for status in before), text=text)
-    news = day.be(before[-1], 5) + day.be("cert", 100)
-    assert (news.count("eased"), news.count("pager closes"), news.count("worsened")) == (1, 1, 0)
-    assert day.be("down", 5) == ["pager rings", "worsened"]
-    day.be("up", 5)
-    assert (day.pages, outbox.unfinished(day.book.state)) == (set(), [])
-
-
-def test_a_step_that_is_due_at_an_upgrade_is_sent_once() -> None:
-    day = upgraded(("down", 290))
-    day.now_s += 20
-    assert day.be("down", 60) == ["standby rings"]
-    assert len(day.messages("standby")) == 1
-
-
-def test_an_outage_from_before_an_upgrade_keeps_its_acknowledgement_over_a_short_pause() -> None:
-    day = upgraded(("down", 50))
-    day.acknowledge("shop")
-    assert day.be("slow", 5) + day.be("down", 5) == []
-    assert day.incident("shop").ack is not None
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("last", ["up", "down"])
-def test_an_incident_that_flaps_at_an_upgrade_ends(last: str) -> None:
-    day = upgraded(*(("down", 10), ("up", 10)) * 7, (last, 5))
-    assert day.be(last, 5) + day.be("up", 60) == []
-    assert day.be("up", 70) == end("up")
-    assert day.pages == set()
-
-
-def test_an_outage_that_a_flapping_warning_hides_at_an_upgrade_rings() -> None:
-    day = upgraded(*(("slow", 10), ("up", 10)) * 7, ("down", 20))
-    assert day.pages == set()
-    assert day.be("down", 5) == ["pager rings", "worsened"]
-
-
 # Together with other features
 
 
@@ -657,24 +376,6 @@ def test_an_outage_ends_although_its_warning_has_no_route() -> None:
         assert day.be("down", 5) == ["firing", "pager rings"]
         assert day.be("cert", 35) == ["eased", "pager closes"]
     assert day.be("up", 5) == []
-
-
-def test_flapping_that_settles_during_a_silence_is_alerted_after_it() -> None:
-    day = Day()
-    day.silence(300)
-    assert [kind for _ in range(4) for kind in day.be("down", 10) + day.be("up", 10)] == []
-    assert day.be("down", 225) == ["firing", "pager rings"]
-    assert day.be("up", 125) == end("up")
-
-
-@BETWEEN
-def test_a_silence_or_a_pause_during_the_wait_leaves_no_page_open(well: str) -> None:
-    day = flapping(well)
-    day.silence(3_600)
-    assert day.be(well, 105) == end(well)
-    day = flapping(well)
-    day.load(FILE.replace("shop: {url", "shop: {enabled: false, url"))
-    assert day.be(well, 5) == ["pager closes", "resolved"]
 
 
 def test_another_error_ends_no_acknowledgement_and_the_next_outage_has_none() -> None:
@@ -693,15 +394,6 @@ def test_another_error_ends_no_acknowledgement_and_the_next_outage_has_none() ->
     ]
 
 
-@BETWEEN
-def test_the_end_of_flapping_gives_the_time_that_the_service_was_down(well: str) -> None:
-    day = flapping(well)
-    day.be("down", 30)
-    day.be(well, 125)
-    assert re.search("after 4[01] s", day.last().subject)
-    assert dict(day.last().facts)["Lasted"].endswith("s in total, in 2 failures")
-
-
 @pytest.mark.parametrize("severity", ["warning", "info"])
 def test_the_outage_of_a_less_severe_service_has_its_own_page_too(severity: str) -> None:
     day = Day(PAGED_WARNINGS.replace("shop: {url", f"shop: {{severity: {severity}, url"))
@@ -717,27 +409,3 @@ def test_each_outage_of_a_dependent_with_a_warning_is_grouped_under_its_cause() 
     for _ in range(2):
         assert day.be("down", 2, "db") + day.be("down", 20, "app") == alert("up")
         assert day.be("up", 1, "db") + day.be("cert", 100, "app") == ["pager closes", "resolved"]
-
-
-def test_a_job_that_keeps_failing_is_one_problem() -> None:
-    day, news = (
-        Day(
-            FILE.replace("services:\n", "services:\n  job: {heartbeat: 1h}\n")
-            + "http: {ping_key: 7f3c91e05ab2d846c1f09e}"
-        ),
-        [],
-    )
-    for signal in (Signal.FAIL, Signal.SUCCESS) * 5:
-        day.book.must("a", c.Ping(service="job", at_wall=WALL + day.now_s, signal=signal, exit=1))
-        news += day.be("up", 60)
-    assert news == [*alert("up"), *end("up")] * 2 + [*alert("up"), "flapping"]
-    assert day.be("up", 65) == end("up")
-
-
-def test_a_peer_that_keeps_failing_is_one_problem() -> None:
-    day, news = Day(), []
-    day.be("up", 20)
-    for _ in range(5):
-        news += day.be("down", 20, "peer/c") + day.be("up", 20, "peer/c")
-    assert news == ["firing", "resolved", "firing", "flapping"]
-    assert day.be("up", 105) == ["resolved"]

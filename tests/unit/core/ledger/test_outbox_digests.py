@@ -138,22 +138,6 @@ def test_a_superseded_digest_does_not_count_as_delivered() -> None:
     assert outbox.notified_channels(book.state, book.items(1)) == ("chat",)
 
 
-def test_a_digest_also_carries_flapping_notices() -> None:
-    """The flapping notice is sent once although flapping mutes the incident; a silence mutes that too."""
-    book, items = waiting("web", "api")
-    rows = {item.id: replace(item, kind=NoticeKind.FLAPPING) for item in items}
-    book.state = replace(book.state, notifications=rows)
-    gather(book, items)
-    for why, found in (
-        (MuteReason.FLAPPING, ""),
-        (MuteReason.SILENCED, "all its alerts are resolved or muted"),
-    ):
-        for number in (1, 2):
-            muted = Muted(why=why, text="not now")
-            book.must("a", c.Mute(epoch=1, incident=number, muted=muted, at_wall=WALL))
-        assert muting.unwanted(book.state, settings(), book.item(digest_of(book)), WALL) == found
-
-
 @pytest.mark.parametrize("is_doubtful", [False, True])
 def test_a_digest_with_something_muted_waits(*, is_doubtful: bool) -> None:
     """It waits until that member is withdrawn. A digest that may have been delivered is retried unchanged."""

@@ -112,6 +112,8 @@ def test_escalated_then_forgotten() -> None:
     passes(100, 161, 162)
     assert [(one.kind, one.channel) for one in book.items(1)] == [("firing", "chat"), ("escalation", "boss")]
     book.must("b", c.PutAlerts(alerts={SUBJECT: _sent(now_s + 70, ends_s=now_s + 70)}))
-    passes(171, 2000, 2001)
+    passes(171, 3_700)
+    assert SUBJECT in book.state.services  # for as long as it may count towards flapping
+    passes(3_900, 3_901)
     assert book.state.alerts == {}
     assert SUBJECT not in book.state.services

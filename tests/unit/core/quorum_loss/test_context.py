@@ -149,13 +149,11 @@ def test_what_counts_as_resolved(position, subject, own, is_resolved) -> None:
     assert Scene(**position).step(**own).is_resolved(subject) is is_resolved
 
 
-def test_a_flapping_service_is_named_so_and_is_not_resolved() -> None:
+def test_a_flapping_service_is_not_resolved() -> None:
     scene = Scene()
     for wall in range(100, 120, 2):
         scene.step(wall, up=["web"])
         scene.step(wall + 1, ["web"])
-    seen = scene.step(120, ["web", "db"]).seen(["web", "db", "wiki"])
-    assert seen == {"web": down(90, "flapping; refused"), "db": down(90)}
     assert not scene.step(121, up=["web"]).is_resolved("web")
 
 

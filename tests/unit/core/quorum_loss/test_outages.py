@@ -64,7 +64,7 @@ def test_only_the_ends_of_services_are_kept() -> None:
     [
         (incident(), FAILING, [1]),
         (incident(), NOTHING, []),
-        (incident(is_flapping=True), NOTHING, [1]),
+        (incident(is_flapping=True), NOTHING, []),
         (incident(level=Level.DEGRADED), NOTHING, [1]),
     ],
 )

@@ -211,8 +211,8 @@ def test_an_old_copy_does_not_reopen_what_the_majority_has_ended(peers: Peers) -
     peers.keep("A", team="plain")
     peers.post("A", team="plain")
     peers.until(50).post("A", team="plain", lasts_s=0)
-    assert not peers.until(800).book.state.alerts
-    assert peers.live(850, WELL).received() == ["0 A", "50 -A"]
+    assert not peers.until(3_800).book.state.alerts
+    assert peers.live(3_850, WELL).received() == ["0 A", "50 -A"]
 
 
 def test_a_peer_that_returns_late_does_not_reopen_what_another_has_ended(peers: Peers) -> None:
@@ -312,10 +312,10 @@ def test_the_next_sender_goes_on_with_a_group(peers: Peers) -> None:
 def test_an_alert_fires_again_after_an_unsent_recovery(peers: Peers) -> None:
     peers.post("A", team="endless")
     peers.live(10, WELL)
-    for at_s in (50, 100):
+    for at_s in (50, 110):
         peers.live(at_s).keep("A", team="endless", lasts_s=0)
-        peers.live(at_s + 20).keep("A", team="endless")
-    assert peers.live(150).received() == ["0 A", "70 A", "120 A"]
+        peers.live(at_s + 40).keep("A", team="endless")
+    assert peers.live(180).received() == ["0 A", "90 A", "150 A"]
 
 
 def test_a_switch_is_fed_while_its_alert_is_posted_and_gets_nothing_else(peers: Peers) -> None:

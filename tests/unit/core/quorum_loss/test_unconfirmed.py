@@ -82,13 +82,13 @@ RECEIVED = {
 @pytest.mark.parametrize("case", RECEIVED)
 def test_what_a_channel_has_received(case: str) -> None:
     alert, steps, forwarded = RECEIVED[case]
-    sent = SentAlerts(context(), [alert], frozenset({"old"}))
+    sent = SentAlerts(context(), [alert], frozenset({"old"}), {})
     assert (sent.steps, sent.forwarded) == (steps, forwarded)
 
 
 def test_the_first_time_and_the_highest_step_count() -> None:
     alerts = [record(copy_of="other", taken_by="pager"), record(step=2, at_wall=90), record(step=1)]
-    sent = SentAlerts(context(), [record(id="old", step=3), *alerts], frozenset({"old"}))
+    sent = SentAlerts(context(), [record(id="old", step=3), *alerts], frozenset({"old"}), {})
     assert (sent.steps, sent.first_wall) == ({CHAT: 2}, {"web": 90})
 
 

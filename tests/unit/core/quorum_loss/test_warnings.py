@@ -8,7 +8,7 @@ from support.core.builders import WALL
 from support.core.day import PAGED_WARNINGS, VOTES, Day
 from support.core.lone_peer import ALONE, WELL, Peer, restart
 
-from watchtower.core.model import Opinion
+from watchtower.core.model import Opinion, RecentFailures, Vote
 from watchtower.core.settings import WithoutQuorum
 from watchtower.core.status import ClusterStatus
 from watchtower.notify.messages.quorum_loss import describe
@@ -64,6 +64,7 @@ def test_each_outage_is_reported_and_ends(earlier: tuple) -> None:
     for _ in range(2):
         assert news(peer, 70, "shop") == DOWN
         assert news(peer, 10, warned=SHOP) == ENDED
+        assert news(peer, 1_800, warned=SHOP) == []
 
 
 def test_it_ends_the_outage_of_the_ledger_and_leaves_the_warning() -> None:
@@ -79,7 +80,7 @@ def test_an_outage_is_dated_from_its_own_start() -> None:
     peer = alone_after(("cert", 500))
     news(peer, 30, warned=SHOP)
     news(peer, 5, "shop")
-    assert {incident.since_wall for incident in peer.sent[-1][1].incidents} == {peer.failed_wall}
+    assert {incident.problem.since_wall for incident in peer.sent[-1][1].incidents} == {peer.failed_wall}
 
 
 def down_for_one_peer(status: str) -> Peer:
@@ -109,9 +110,9 @@ def test_an_outage_does_not_end_while_no_peer_of_the_majority_sees_the_service_u
 
 RECOVERED = [("chat", "RECOVERED"), ("pager", "RECOVERED")]
 THREE_OUTAGES = (("down", 10), ("up", 600)) * 2 + (("down", 10),)
-"""The third is flapping, and ends after 20 minutes without a failure."""
+"""The third is flapping, and ends after five minutes without a failure."""
 RELAPSING = (("down", 30), ("up", 30)) * 3 + (("down", 5),)
-"""It ends after two minutes without a failure, and settles after two with one."""
+"""It ends after five minutes without a failure, and rings after two with one."""
 
 
 def alone_during(*statuses: tuple[str, float], is_acknowledged: bool = True) -> Peer:
@@ -125,48 +126,55 @@ def alone_during(*statuses: tuple[str, float], is_acknowledged: bool = True) -> 
 
 
 @pytest.mark.parametrize("is_acknowledged", [True, False])
-def test_a_failure_during_the_wait_is_a_new_outage(is_acknowledged: bool) -> None:
-    peer = alone_during(*THREE_OUTAGES, ("up", 600), is_acknowledged=is_acknowledged)
-    assert news(peer, 30, "shop") == DOWN
-    assert news(peer, 300, "shop") == [("standby", "DOWN")]
-    closed = [("pager", "RECOVERED"), ("standby", "RECOVERED")]
-    assert news(peer, 20, up=SHOP) == RECOVERED + closed
-    assert news(peer, 900, up=SHOP) + news(peer, 30, "shop") == DOWN
+def test_each_relapse_that_lasts_rings_and_escalates(is_acknowledged: bool) -> None:
+    peer = alone_during(*THREE_OUTAGES, ("up", 60), is_acknowledged=is_acknowledged)
+    assert news(peer, 115, "shop") == []
+    assert news(peer, 10, "shop") == DOWN
+    assert news(peer, 290, "shop") == []
+    assert news(peer, 10, "shop") == [("standby", "DOWN")]
+    assert news(peer, 60, up=SHOP) + news(peer, 235, "shop") == []
+    assert news(peer, 10, "shop") == DOWN
+    assert news(peer, 295, up=SHOP) == []
+    assert news(peer, 20, up=SHOP) == sorted(
+        [*RECOVERED, *[("pager", "RECOVERED")] * 2, ("standby", "RECOVERED")]
+    )
+
+
+def test_a_crash_loop_that_begins_without_a_majority_is_one_problem_and_its_death_rings() -> None:
+    peer = alone_after()
+    news(peer, 30, up=SHOP)
+    sent = [one for _ in range(5) for one in news(peer, 10, "shop") + news(peer, 60, up=SHOP)]
+    assert sent == (DOWN + RECOVERED) * 2 + DOWN
+    assert news(peer, 115, "shop") == []
+    assert news(peer, 10, "shop") == DOWN
 
 
 @pytest.mark.parametrize("status", ["down", "slow"])
 def test_the_end_is_reported_after_the_wait_by_a_peer_that_saw_no_failure(status: str) -> None:
     peer = alone_during((status, 10), ("up", 10), (status, 10), ("up", 30))
-    assert news(peer, 65, up=SHOP) == []
+    assert news(peer, 245, up=SHOP) == []
     assert news(peer, 20, up=SHOP) == RECOVERED
     assert news(peer, 10, "shop") == DOWN
-    assert news(peer, 10, up=SHOP) == RECOVERED
 
 
-def test_a_flapping_outage_stays_open_and_acknowledged() -> None:
-    peer = alone_during(*RELAPSING)
+@pytest.mark.parametrize("is_acknowledged", [True, False])
+def test_a_flapping_outage_stays_open(is_acknowledged: bool) -> None:
+    peer = alone_during(*RELAPSING, is_acknowledged=is_acknowledged)
     for _ in range(3):
         assert news(peer, 30, "shop") + news(peer, 30, up=SHOP) == []
-    assert news(peer, 85, up=SHOP) == []
-    assert news(peer, 600, up=SHOP) == RECOVERED  # by now it is flapping by count, too
+    assert news(peer, 265, up=SHOP) == []
+    assert news(peer, 10, up=SHOP) == RECOVERED
 
 
 def test_no_acknowledgement_holds_after_the_recovery_and_a_restart() -> None:
     peer = alone_during(*RELAPSING)
-    assert news(peer, 30, "shop") + news(peer, 130, up=SHOP) == RECOVERED
+    assert news(peer, 30, "shop") + news(peer, 310, up=SHOP) == RECOVERED
     restart(peer)
     assert news(peer, 30, "shop") == DOWN
 
 
-def test_a_flapping_outage_that_nobody_has_acknowledged_is_reported_again() -> None:
-    peer = alone_during(*RELAPSING, is_acknowledged=False)
-    assert news(peer, 30, "shop") == DOWN
-
-
-def test_a_failure_that_lasts_ends_the_acknowledgement() -> None:
-    peer = alone_during(*RELAPSING)
-    assert news(peer, 115, "shop") == []
-    assert news(peer, 10, "shop") == DOWN
+def test_a_relapse_does_not_ring_for_who_has_acknowledged_it() -> None:
+    assert news(alone_during(*RELAPSING), 400, "shop") == []
 
 
 def test_a_third_outage_that_goes_on_is_not_reported_again() -> None:
@@ -177,8 +185,10 @@ def test_a_third_outage_that_goes_on_is_not_reported_again() -> None:
 def test_failed_probes_prolong_the_wait() -> None:
     peer = alone_during(*RELAPSING, ("up", 30))
     for _ in range(6):
-        assert news(peer, 29, up=SHOP) + news(peer, 1) == []
-    assert news(peer, 115, up=SHOP) == []
+        recent = RecentFailures(last_wall=WALL + peer.now, is_ongoing=True)
+        peer.failed_lately = {"shop": Vote(opinion=Opinion.UP, recent=recent)}
+        assert news(peer, 100, up=SHOP) == []
+    assert news(peer, 195, up=SHOP) == []
     assert news(peer, 10, up=SHOP) == RECOVERED
 
 
@@ -187,7 +197,7 @@ def test_a_flapping_warning_stays_open_and_delays_no_other_recovery() -> None:
     for _ in range(3):
         assert news(peer, 30, warned=SHOP) + news(peer, 30, up=SHOP) == []
     assert news(peer, 10, "shop") == DOWN
-    assert news(peer, 10, up=SHOP) == RECOVERED
+    assert news(peer, 10, up=SHOP) == [*RECOVERED, ("pager", "RECOVERED")]  # the warning has its own page
 
 
 def test_the_end_of_an_outage_leaves_the_warning_that_only_others_saw() -> None:
