@@ -49,12 +49,12 @@ DAILY_BEATS: Final = HeartbeatTarget(period_s=86_400.0, grace_s=4.0)
 """For a service that becomes a heartbeat. Nothing pings it, so its first ping must not fall due in a run."""
 CHANNEL_KINDS: Final = {
     "chat": "plain", "hook": "searchable", "mail": "plain", "pager": "merging", "standby": "merging",
-    "boss": "plain", **dict.fromkeys(grouping.CHANNELS, "plain"),
+    "boss": "plain", **dict.fromkeys((*grouping.CHANNELS, file.WEBHOOK), "plain"),
 }  # fmt: skip
 """The channels, and the capabilities of each. Those after `pager` exist only with `features`."""
 SCHEMAS: Final = {
     "chat": "slack", "hook": "slack", "mail": "mailto", "pager": "goalert", "standby": "goalert",
-    "boss": "mailto", **dict.fromkeys(grouping.CHANNELS, "json"),
+    "boss": "mailto", **dict.fromkeys((*grouping.CHANNELS, file.WEBHOOK), "json"),
 }  # fmt: skip
 """Both Slack channels are bots; `chat` lacks the scope to read."""
 FIRST_CHANNEL: Final = "chat"
@@ -97,7 +97,7 @@ def channels(shape: Shape) -> tuple[str, ...]:
     """The channels of the file."""
     if shape.is_ordinary:
         return file.HISTORY_CHANNELS if shape.services else file.CHANNELS
-    return tuple(CHANNEL_KINDS)[: {"": 4, "all": 6, "groups": None}[shape.features]]
+    return tuple(CHANNEL_KINDS)[: {"": 4, "all": 6, "groups": 9}[shape.features]]
 
 
 def settings(me: str, peers: tuple[str, ...], version: str, shape: Shape) -> Settings:

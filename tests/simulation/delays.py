@@ -9,9 +9,9 @@ from simulation import audience, configuration
 from simulation.exemptions import Delay, Exemption, Span, longer
 from simulation.history import History
 from simulation.plans import FIRST_S, Shape
+from simulation.rules import clock
+from simulation.rules.facts import Facts
 
-from watchtower.core.alerting.flapping import flap_of, flap_window_s
-from watchtower.core.alerting.problems import WAIT_MAX_S, WAIT_MIN_INTERVALS, interval_s
 from watchtower.core.quorum_loss.turns import ASK_EVERY_S, HANDOVER_S
 from watchtower.core.settings import Rate
 from watchtower.core.verdicts.evaluate import is_by_votes
@@ -53,17 +53,15 @@ def left_to_fallback(history: History, *channels: str) -> list[Span]:
     return history.permanent_errors(*(name for name in channels if name in configuration.FALLBACKS))
 
 
-def flapping(history: History, service: str, outages: Iterable[Span]) -> list[Span]:
-    """From enough beginnings and ends of the outages to start flapping, until its end is overdue."""
-    settings = audience.settings_of(history.shape)
-    changes = sorted(at for outage in outages for at in outage)
-    if settings.alerting.flap is None and service in settings.services:
-        # A second failure may be flapping. No gap is longer than the time since the first.
-        wait_s = WAIT_MIN_INTERVALS * interval_s(service, settings)
-        return [(at, at + min(max(wait_s, 2 * (at - changes[0])), WAIT_MAX_S)) for at in changes[2:]]
-    flap, window_s = flap_of(settings), flap_window_s(service, settings)
-    bursts = zip(changes, changes[round(flap.high * flap.window) - 1 :], strict=False)
-    return [(last, last + window_s) for first, last in bursts if last - first <= window_s]
+def waits(history: History, service: str, outages: Iterable[Span]) -> list[Span]:
+    """From the second of the outages on, each with the longest wait that may follow it."""
+    facts = Facts(history)
+    later = sorted(outages)[1:] if facts.has_waits else []
+    first_s = clock.first_wait_s(facts, service)
+    return [
+        (since, until + min(first_s * 2**number, clock.WAIT_MAX_S))
+        for number, (since, until) in enumerate(later)
+    ]
 
 
 def forgotten(history: History, peer: str, sent_at: float) -> list[Span]:

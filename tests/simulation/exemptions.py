@@ -29,7 +29,7 @@ class Exemption(Enum):
     OLD_CLAIM = 60, "an earlier message was claimed by a peer that died, or before the sender restarted"
 
     # A message may be missing.
-    FLAPPING = 0, "the service has changed often enough to be flapping"
+    FLAPPING = 0, "the service may keep failing, so that its end waits"
     UNCERTAIN_ALERT = 60, "a fault during the outage leaves it unknown whether its alert has arrived"
     LOST_DISK = 3600, "the peer that alone knew of an outage or a message has lost its disk"
     UNCERTAIN_REPLY = 60, "after a fault, a bot that cannot read its channel does not repeat a reply"

@@ -53,6 +53,7 @@ REBOOTS: Final = 0.3
 HARMLESS: Final = (
     *TARGET_KINDS, "no-beat", "no-prometheus", "slow", "silence", "maintenance", "acknowledge", "swap",
     "withdraw", "acknowledge-all", "post", "edit-post", "outage", "trouble", "edit", "certificate",
+    "acknowledge-page",
 )  # fmt: skip
 """The faults that do not justify a late notification."""
 LASTING: Final = ("cut", "paused", "slow disk", "full disk", "spared")
@@ -428,6 +429,8 @@ class Injector:
         ack = Acknowledgement(by="ops", note="", at_wall=now_wall) if fault.kind == "acknowledge" else None
         process.propose(Acknowledge(incident=meant[0].number, ack=ack, by="ops", at_wall=now_wall))
         if ack:
+            # Each has a spell of its own, because it matters whether one came after a failure began.
+            self._world.history.end("acknowledged", who[0])
             self._world.history.begin("acknowledged", who[0])
             self._end_acknowledgement(meant[0], who[0])
         else:
@@ -462,7 +465,7 @@ class Injector:
     def _end_acknowledgement(self, acknowledged: Incident, name: str) -> None:
         newest = self._world.newest()
         incident = newest.state.incidents.get(acknowledged.number) if newest else None
-        if incident is not None and (not incident.is_open or _phase(incident) != _phase(acknowledged)):
+        if incident and (not incident.is_open or incident.outage_number != acknowledged.outage_number):
             self._world.history.end("acknowledged", name)
         else:
             self._world.time.after(1.0, self._end_acknowledgement, acknowledged, name)
@@ -898,8 +901,3 @@ class Injector:
 def pairs(names: tuple[str, ...]) -> list[Way]:
     """All ordered pairs of these peers."""
     return [(one, other) for one in names for other in names if one != other]
-
-
-def _phase(incident: Incident) -> tuple[int, bool]:
-    """What an acknowledgement is given for."""
-    return incident.outage_number, bool(incident.problem and incident.problem.has_settled)

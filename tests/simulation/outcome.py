@@ -56,7 +56,7 @@ from simulation.ordinary import certificates, drawing, twins
 from simulation.ordinary.world import OrdinaryWorld
 from simulation.plans import Plan
 from simulation.replay import Replay
-from simulation.rules import safety
+from simulation.rules import relapses, safety
 from simulation.rules.facts import Facts
 from simulation.rules.noise import Noise
 from simulation.rules.safety import Breach
@@ -104,6 +104,11 @@ RULES: Final[dict[str, Callable[[Facts], Iterable[Breach]]]] = {
     "closed": safety.closed,
     "truthful": safety.truthful,
     "mentioned": safety.mentioned,
+    "rung": relapses.rung,
+    "held": relapses.held,
+    "partial": relapses.partial,
+    "dated": relapses.dated,
+    "exact": relapses.exact,
     "announced": certificates.announced,
     "noise": lambda facts: Noise(facts).beyond_budget,
 }

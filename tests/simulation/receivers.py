@@ -6,6 +6,7 @@ They know only the rendered subject and text, as a person does, and none of the 
 from __future__ import annotations
 
 import re
+from datetime import UTC, datetime
 from enum import IntEnum, StrEnum
 from functools import lru_cache
 from itertools import pairwise
@@ -25,6 +26,10 @@ _TAGGED: Final = re.compile(r"\[([A-Z ]+)\] (.*)")
 _POD: Final = re.compile(r"pod=(\w+)")
 _REST: Final = re.compile(r"^Still firing in this group.*(?:\n[- ] .*)*", re.MULTILINE)
 """A side note, which must not count as an alert for the services that it lists."""
+_SOME_FAIL: Final = re.compile(
+    r"some requests fail|some of its requests|last \d+ probes failed", re.IGNORECASE
+)
+_SINCE: Final = re.compile(r"^Since: (\S+ \S+) UTC", re.MULTILINE)
 _MORE: Final = re.compile(r"and \d+ more(?:: (.*))?$")
 
 
@@ -38,7 +43,10 @@ class Word(StrEnum):
 
 
 class Claim(IntEnum):
-    """How bad a message says that it is. FAILURE: it is partial or flapping. UNSTATED: it is only named."""
+    """How bad a message says that it is. FAILURE: some peers see it, or it is a quiet note.
+
+    UNSTATED: it is only named. That some requests fail is a WARNING.
+    """
 
     WARNING = 1
     UNSTATED = 2
@@ -47,7 +55,9 @@ class Claim(IntEnum):
 
 
 _CLAIMS: Final = {
-    Claim.WARNING: re.compile(r"DEGRADED|(PARTIAL|FLAPPING).*(answers slowly|certificate)"),
+    Claim.WARNING: re.compile(
+        rf"DEGRADED|(PARTIAL|FLAPPING).*(answers slowly|certificate)|PARTIAL.*(?i:{_SOME_FAIL.pattern})"
+    ),
     Claim.OUTAGE: re.compile(r"DOWN|FIRING"),
     Claim.FAILURE: re.compile(r"(PARTIAL|FLAPPING).*\("),
 }
@@ -113,15 +123,33 @@ class Delivery(Struct, frozen=True, kw_only=True, eq=False):
         is_noted = "keeps failing" in line or (line == self.subject and "It keeps failing" in self.text)
         return is_noted or "FLAPPING" in line
 
+    def says_some_fail(self, service: str) -> bool:
+        """Whether it calls the service partial because some of its requests fail."""
+        line = self.about(service)
+        words = f"{line}\n{self.text}" if line == self.subject and not self.is_summary else line
+        return "PARTIAL" in line and bool(_SOME_FAIL.search(words))
+
+    @property
+    def since_wall(self) -> float | None:
+        """The time from which it dates the failure."""
+        since = _SINCE.search(self.text)
+        return datetime.fromisoformat(since[1]).replace(tzinfo=UTC).timestamp() if since else None
+
     def is_partial_warning(self, service: str) -> bool:
         """Whether it calls the service partial. That is an outage if it is critical."""
         return "PARTIAL" in self.about(service) and (self.is_summary or "Severity: critical" not in self.text)
 
     def leaves_warning(self, service: str) -> bool:
         """Whether it says that only the outage of the service has ended."""
-        lists = (part for part in self.text.split("\n\n") if part.startswith("Outage ended ("))
-        is_listed = any(name == service for part in lists for name, _ in _listed(part, Word.UP))
-        return is_listed or self.subject.startswith("[OUTAGE ENDED]")
+        return self._lists(service, "Outage ended") or self.subject.startswith("[OUTAGE ENDED]")
+
+    def lists_end(self, service: str) -> bool:
+        """Whether a digest has an end of the service. It may have a reminder or a new alert of it too."""
+        return self._lists(service, "Outage ended") or self._lists(service, "Recovered")
+
+    def _lists(self, service: str, heading: str) -> bool:
+        lists = (part for part in self.text.split("\n\n") if part.startswith(f"{heading} ("))
+        return any(name == service for part in lists for name, _ in _listed(part, Word.UP))
 
     @property
     def is_notice(self) -> bool:

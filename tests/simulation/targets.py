@@ -42,8 +42,11 @@ CONDITIONS: Final = {
 FACTS: Final = {"unready": {"status": 503.0}, "login": {LOGIN_FACT: "sso.example"}}
 OUTAGES: Final = ("hangs", "refuses", "errs")
 WARNINGS: Final = ("slow", "expires")
-PARTLY: Final = {"alternates": 0.5, "half": 0.5, "third": 1 / 3}
-"""The conditions in which this share of the requests fails: in turn for the first, or else at random."""
+PARTLY: Final = {"alternates": 0.5, "half": 0.5, "every-third": 1 / 3, "third": 1 / 3, "twentieth": 0.05}
+"""The conditions in which this share of the requests fails.
+
+They fail in turn with `alternates`, in turn for each peer with `every-third`, and otherwise at random.
+"""
 TROUBLES: Final = (*OUTAGES, *PARTLY, *WARNINGS)
 """The conditions that a service can have at the same time, the worst first."""
 
@@ -170,9 +173,12 @@ class Targets:
         if isinstance(service.target, PeerTarget):
             return self._probe_peer(me, service.target.peer)
         condition = self._seen.get((me, service.name)) or self._true[service.name]
-        return self._of_one_request(service.name, condition) if condition in PARTLY else condition
+        return self._of_one_request(me, service.name, condition) if condition in PARTLY else condition
 
-    def _of_one_request(self, service: str, condition: str) -> str:
+    def _of_one_request(self, me: str, service: str, condition: str) -> str:
+        if condition == "every-third":
+            self._requests[f"{service} {me}"] += 1
+            return self._worst(service, WARNINGS) if self._requests[f"{service} {me}"] % 3 else "errs"
         self._requests[service] += 1
         number = self._requests[service]
         chance = number % 2 if condition == "alternates" else Random(f"{service} {number}").random()  # noqa: S311 - a run is repeated

@@ -88,7 +88,7 @@ def test_a_planted_fault_is_reported_with_the_second_and_name_of_the_table(
 
 @pytest.mark.full
 def test_skipping_changes_no_page_and_no_alert() -> None:
-    rows = [*outages("shop", 10, 300, 600, 900), (150, "blog", "down"), (2_100, "blog", "degraded")]
+    rows = [*outages("shop", 10, 300, 600, 850), (150, "blog", "down"), (2_100, "blog", "degraded")]
     skipped, full = (playing.play(changes(*rows), skips=skips) for skips in (True, False))
     assert skipped.violations == full.violations == []
     assert len(skipped.pages) == len(full.pages)
@@ -102,15 +102,15 @@ def test_skipping_changes_no_page_and_no_alert() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("apart_s", "pages"), [(600, 3), (DAY_S, 5)])
-def test_only_outages_that_are_minutes_apart_are_flapping(apart_s: int, pages: int) -> None:
+@pytest.mark.parametrize(("apart_s", "pages"), [(300, 3), (DAY_S, 5)])
+def test_only_outages_that_are_minutes_apart_are_one_problem(apart_s: int, pages: int) -> None:
     result = playing.play(changes(*outages("shop", *range(0, 5 * apart_s, apart_s))))
     assert (len(result.pages), result.violations) == (pages, [])
 
 
 @pytest.mark.slow
-def test_the_longest_gap_of_flapping_counts_in_later_excerpts() -> None:
-    history = changes(*outages("shop", 0, 300, 600, *range(1_500, 6_500, 500)))
+def test_a_doubled_wait_counts_in_later_excerpts() -> None:
+    history = changes(*outages("shop", 0, 300, 600, 1_500, 2_500, *range(4_000, 14_000, 1_500)))
     assert playing.play(history).violations == []
 
 

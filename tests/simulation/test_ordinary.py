@@ -39,12 +39,19 @@ def test_days_have_every_behaviour_and_some_have_one_fault_of_a_peer() -> None:
     lines = [fault for day in days for fault in day.faults]
     troubles = {(fault.who[0], bool(fault.much)) for fault in lines if fault.kind == "trouble"}
     lasting = {"expires", "slow", "errs", "refuses", "hangs", "alternates", "half", "third", "login"}
+    lasting |= {"every-third", "twentieth"}
     assert troubles >= {(name, False) for name in lasting} | {
         ("slow", True),
         ("errs", True),
         ("refuses", True),
     }
-    assert {fault.kind for fault in lines} >= {"acknowledge", "silence", "maintenance", "certificate"}
+    assert {fault.kind for fault in lines} >= {
+        "acknowledge",
+        "acknowledge-page",
+        "silence",
+        "maintenance",
+        "certificate",
+    }
     edits = {fault.who[0].partition(":")[0] for fault in lines if fault.kind == "edit"}
     assert edits == {"pause", "rename", "label", "limit"}
     faults = Counter(sum(fault.kind in drawing.PEER_FAULTS for fault in day.faults) for day in days)

@@ -1,21 +1,24 @@
 """Each rule can fail, its clock stops only for its reasons, and it knows nothing of the ledger.
 
-The histories are real ones, in which a test changes what the receivers got.
+Most histories are real ones, in which a test changes what the receivers got. The long ones are scripted.
 """
 
 from __future__ import annotations
 
 import ast
 import copy
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from simulation import outcome, plans
+from simulation import outcome, plans, scripted
+from simulation.clocks import WALL_S
 from simulation.history import History, Spell
 from simulation.receivers import OWN, Claim, Delivery, claim_of
 from simulation.rules.facts import Facts
 from simulation.rules.noise import BUDGET_PER_PEER, Noise
+from simulation.scripted import DOWN, NOTE, RING, SOME_FAIL, UP, to_people
 
 pytestmark = pytest.mark.slow
 
@@ -186,6 +189,7 @@ def test_a_reminder_is_no_noise(honest: History) -> None:
         ("[WORSE] web now DEGRADED (answers slowly)", "", Claim.WARNING),
         ("[PARTIAL] web (HTTP 503)", "", Claim.FAILURE),
         ("[FLAPPING] web (HTTP 503)", "", Claim.FAILURE),
+        ("[PARTIAL] web (HTTP 503) 4 of the last 10 probes failed", "", Claim.WARNING),
         ("[PARTIAL] web (answers slowly)", "", Claim.WARNING),
         ("[DIGEST] 2 alerts: web2 DOWN and 1 more", "- web DEGRADED (answers slowly)", Claim.WARNING),
         ("[DIGEST] 2 alerts: web DOWN and 1 more", "- web2 DEGRADED (answers slowly)", Claim.OUTAGE),
@@ -211,6 +215,167 @@ def test_what_a_digest_says_about_the_monitoring(
     assert digest.calls_flapping(OWN) is is_flapping
 
 
+def objections(rule: str, history: History, channel: str = "") -> list[str]:
+    """What one rule says of a scripted history, perhaps only about one channel."""
+    return [breach.text for breach in outcome.RULES[rule](Facts(history)) if channel in breach.text]
+
+
+CRASHES = [(100, 140, "errs"), (220, 260, "errs"), (340, 380, "errs")]
+"""The service keeps failing from the third."""
+CRASH_ALERTS = [
+    *to_people(105, DOWN, "1"),
+    *to_people(145, UP, "1"),
+    *to_people(225, DOWN, "2"),
+    *to_people(265, UP, "2"),
+    *to_people(345, DOWN, "3"),
+]
+DEATHS = [(450, 700, "errs"), (800, 1_200, "errs"), (1_300, 1_950, "errs")]
+RINGS_AT = (575, 1_045, 1_785)
+"""After 2, 4 and 8 minutes."""
+
+
+def crash_loop(rings_at: tuple[int, ...], *spells: tuple[str, int, int], key: str = "") -> History:
+    rings = [one for at in rings_at for one in to_people(at, RING, key or f"ring {at}")]
+    return scripted.history(CRASHES + DEATHS, [*CRASH_ALERTS, *to_people(455, NOTE, "3"), *rings], spells)
+
+
+def test_relapses_that_ring_in_time_are_accepted() -> None:
+    history = crash_loop(RINGS_AT)
+    assert objections("rung", history) == objections("noise", history) == []
+
+
+@pytest.mark.parametrize("count", [0, 1, 2])
+@pytest.mark.parametrize(
+    "spells",
+    [(), [("acknowledged", 360, 360)], [("page acknowledged", at, at) for at in (360, 500, 900, 1_400)]],
+)
+def test_each_relapse_that_lasts_must_ring(count: int, spells) -> None:
+    for channel in ("chat", "pager"):
+        assert len(objections("rung", crash_loop(RINGS_AT[:count], *spells), f"{channel} does")) == 3 - count
+
+
+def test_the_time_until_a_ring_doubles_only_once_for_each_ring() -> None:
+    assert len(objections("rung", crash_loop((575, 1_150, 1_785)))) == 2
+
+
+def test_a_ring_may_be_a_line_in_a_digest() -> None:
+    history = crash_loop(RINGS_AT[:1])
+    line = "Other alerts (1)\n- shop DOWN (HTTP 503), keeps failing"
+    for at in RINGS_AT[1:]:
+        history.deliveries += to_people(at, "[DIGEST] 2 alerts: blog DOWN and 1 more", f"{at}", text=line)
+    assert set(Facts(history).settled("shop")) == set(RINGS_AT)
+    assert objections("rung", history) == objections("noise", history) == []
+
+
+def test_a_ring_that_joins_an_open_page_wakes_nobody() -> None:
+    history = crash_loop(RINGS_AT, key="3")
+    assert (len(objections("rung", history)), len(objections("rung", history, "pager does"))) == (3, 3)
+
+
+def test_a_relapse_that_is_acknowledged_in_watchtower_must_not_ring() -> None:
+    acknowledged = ("acknowledged", 1_400, 1_400)
+    assert objections("rung", crash_loop(RINGS_AT[:2], acknowledged)) == []
+    assert len(objections("noise", crash_loop(RINGS_AT, acknowledged), "acknowledged relapse")) == 2
+    assert objections("noise", crash_loop(RINGS_AT, ("page acknowledged", 1_400, 1_400))) == []
+
+
+@pytest.mark.parametrize(
+    "added",
+    [to_people(480, RING), to_people(805, NOTE), [scripted.message(455, "pager", NOTE, key="new")]],
+    ids=["early ring", "second note", "note on a new page"],
+)
+def test_a_relapse_that_has_not_lasted_gets_one_quiet_note(added: list[Delivery]) -> None:
+    deliveries = [*CRASH_ALERTS, *to_people(455, NOTE), *added]
+    assert len(objections("noise", scripted.history(CRASHES + DEATHS, deliveries))) == 1
+
+
+@pytest.mark.parametrize(("at", "rules"), [(600, {"held"}), (685, set()), (760, {"closed"})])
+def test_the_end_of_a_third_outage_waits_for_ten_intervals(at: int, rules: set[str]) -> None:
+    history = scripted.history(CRASHES, [*CRASH_ALERTS, *to_people(at, UP, "3")])
+    assert {rule for rule in ("held", "closed") if objections(rule, history)} == rules
+
+
+def test_a_digest_can_end_an_outage_and_remind_of_a_warning() -> None:
+    text = "Other alerts (1)\n- shop STILL DEGRADED (answers slowly)\n\nOutage ended (1)\n- shop after 40 s"
+    digest = scripted.message(145, "chat", "[DIGEST] 2 alerts: blog DOWN and 1 more", text=text)
+    deliveries = [digest if (one.at, one.channel) == (145, "chat") else one for one in CRASH_ALERTS]
+    # The third outage has a wait only if the first two were told apart.
+    assert len(objections("held", scripted.history(CRASHES, [*deliveries, *to_people(600, UP, "3")]))) == 2
+
+
+def test_a_page_stays_open_during_the_wait() -> None:
+    ends = [scripted.message(400, "pager", UP, key="3"), *to_people(685, UP)]
+    assert len(objections("held", scripted.history(CRASHES, CRASH_ALERTS + ends), "pager")) == 1
+
+
+@pytest.mark.parametrize(("at", "rules"), [(1_345, {"held"}), (1_645, set()), (1_720, {"closed"})])
+def test_the_wait_doubles_after_an_announced_end(at: int, rules: set[str]) -> None:
+    later = [*to_people(685, UP, "3"), *to_people(1_005, DOWN, "4"), *to_people(at, UP, "4")]
+    history = scripted.history([*CRASHES, (1_000, 1_040, "errs")], CRASH_ALERTS + later)
+    assert {rule for rule in ("held", "closed") if objections(rule, history)} == rules
+
+
+def test_no_wait_is_longer_than_half_an_hour() -> None:
+    troubles, deliveries, at = [*CRASHES], [*CRASH_ALERTS, *to_people(685, UP, "3")], 1_000
+    for wait_s in (600, 1_200, 1_800, 1_900):
+        troubles.append((at, at + 40, "errs"))
+        deliveries += [*to_people(at + 5, DOWN, f"{at}"), *to_people(at + 45 + wait_s, UP, f"{at}")]
+        at += wait_s + 200
+    (late,) = objections("closed", scripted.history(troubles, deliveries, until=at), "pager")
+    assert "of 5205," in late
+
+
+@pytest.mark.parametrize("kind", ["silence", "maintenance"])
+def test_planned_failures_neither_delay_the_end_of_an_outage_nor_date_it(kind: str) -> None:
+    def history(since: int, end_at: int) -> History:
+        text = f"Since: {datetime.fromtimestamp(WALL_S + since, UTC):%Y-%m-%d %H:%M:%S} UTC"
+        deliveries = [*to_people(345, DOWN, "1", text=text), *to_people(end_at, UP, "1")]
+        return scripted.history(CRASHES, deliveries, [(kind, 90, 320)])
+
+    assert objections("closed", history(342, 385)) == objections("dated", history(342, 385)) == []
+    assert len(objections("closed", history(342, 685))) == 2
+    assert len(objections("dated", history(222, 385))) == 2
+
+
+@pytest.mark.parametrize("condition", ["every-third", "third", "half", "alternates"])
+def test_failing_requests_are_reported_and_not_called_recovered(condition: str) -> None:
+    def history(*deliveries: Delivery) -> History:
+        return scripted.history([(100, 1_500, condition)], deliveries)
+
+    reported = to_people(340, SOME_FAIL)
+    assert not broken(history(*reported, *to_people(1_805, UP)))
+    assert broken(history()) == {"partial"}
+    assert objections("partial", history(*to_people(340, "[DEGRADED] shop (answers slowly)")))
+    assert broken(history(*reported, *to_people(1_200, UP))) >= {"held"}
+
+
+def test_a_death_after_failing_requests_is_worse() -> None:
+    history = scripted.history([(100, 600, "third"), (600, 800, "errs")], to_people(340, SOME_FAIL))
+    assert objections("alerted", history, "chat")
+
+
+@pytest.mark.parametrize(
+    ("troubles", "is_wrong"), [([(100, 900, "twentieth")], True), (CRASHES[:2], True), (CRASHES, False)]
+)
+def test_rare_failures_and_two_restarts_are_not_partial(troubles, is_wrong: bool) -> None:
+    assert bool(objections("partial", scripted.history(troubles, to_people(400, SOME_FAIL)))) is is_wrong
+
+
+@pytest.mark.parametrize(
+    ("changed", "kinds"),
+    [({}, []), ({265: ""}, ["recovery"]), ({345: ""}, ["outage"]), ({345: NOTE}, ["note", "outage"])],
+)
+def test_a_plain_webhook_gets_each_outage_and_recovery(changed: dict[int, str], kinds: list[str]) -> None:
+    subjects = {105: DOWN, 145: UP, 225: DOWN, 265: UP, 345: DOWN, 385: UP} | changed
+    sent = [scripted.message(at, "webhook", subject) for at, subject in subjects.items() if subject]
+    assert [breach.kind for breach in outcome.RULES["exact"](Facts(scripted.history(CRASHES, sent)))] == kinds
+
+
+def test_a_plain_webhook_has_no_wait() -> None:
+    sent = [scripted.message(at, "webhook", subject) for at, subject in ((345, DOWN), (685, UP))]
+    assert objections("closed", scripted.history(CRASHES, CRASH_ALERTS + sent), "webhook")
+
+
 def test_the_rules_need_nothing_of_the_ledger(honest: History) -> None:
     history = copy.copy(honest)
     history.deliveries = instead(honest, message(honest, "hook", "[DOWN] search"))
@@ -230,8 +395,8 @@ def test_the_rules_need_nothing_of_the_ledger(honest: History) -> None:
     assert broken(history) == {"alerted", "mentioned"}
 
 
-def test_the_rules_import_only_the_settings_of_the_product() -> None:
+def test_the_rules_import_nothing_of_the_product() -> None:
     trees = (ast.parse(path.read_text()) for path in Path(__file__).with_name("rules").glob("*.py"))
     modules = {node.module for tree in trees for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)}
-    assert {name for name in modules if name.startswith("watchtower")} == {"watchtower.core.settings"}
+    assert not any(name.startswith("watchtower") for name in modules)
     assert modules.isdisjoint(("simulation.replay", "simulation.delays", "simulation.exemptions"))

@@ -84,10 +84,10 @@ def _untrue(state: State, history: History, replay: Replay) -> Iterator[str]:
         settled_at = changed[service] + SETTLED_S * 2 + audience.slowest_s(history.shape)
         if service in ("nightly", *PODS) or at < settled_at:
             continue
-        # Only the end of a flapping incident waits. Its status is exact.
+        # Only the end of a service that keeps failing waits. Its status is exact.
         awaits_end = level is Level.UP and None in LEVELS[condition]
-        flapping = delays.flapping(history, service, history.seen_failing(service))
-        if level not in LEVELS[condition] and not (awaits_end and grant(Exemption.FLAPPING, at, flapping)):
+        waits = delays.waits(history, service, history.seen_failing(service)) if awaits_end else []
+        if level not in LEVELS[condition] and not grant(Exemption.FLAPPING, at, waits):
             shown = level.value if level is not None else "no incident"
             yield f"{service} is {condition}, and the ledger says {shown}"
     for name in state.members:
@@ -103,7 +103,7 @@ def _may_stay_open(history: History, replay: Replay, incident: Incident) -> bool
         outages = (
             replay.span(one.number) for one in replay.opened.values() if one.service == incident.service
         )
-        return grant(Exemption.FLAPPING, at, delays.flapping(history, incident.service, outages))
+        return grant(Exemption.FLAPPING, at, delays.waits(history, incident.service, outages))
     if "clock" in incident.reason:
         return grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
     # An incident that is degraded already keeps its reason when a crash loop follows.

@@ -21,9 +21,9 @@ from simulation.history import History
 from simulation.receivers import Delivery, Pager, claim_of, read
 from simulation.rules import clock
 
-BEFORE_S: Final = clock.FLAPPING_WAIT_MAX_S + 120
-"""A failure may count towards flapping for this long."""
-AFTER_S: Final = clock.FLAPPING_WAIT_MAX_S + clock.MILD_S + 120
+BEFORE_S: Final = clock.WAIT_MAX_S + clock.MEMORY_INTERVALS * clock.UNPROBED_INTERVAL_S + 120
+"""A failure may double the wait of the next for this long. A history is probed every 30 s."""
+AFTER_S: Final = clock.WAIT_MAX_S + clock.MILD_S + 120
 """The longest wait, the delay by the hourly limit, and the deadline."""
 JUDGED_S: Final = 3_600
 ROUNDED_S: Final = 2

@@ -17,24 +17,24 @@ _PERIOD: Final = re.compile(r"\bfrom (\d+) to (\d+)\b")
 _SENT_AT: Final = re.compile(r"^\d+ | of \d+(?=, which is over)")
 """An excerpt does not know when the messages from before its start were sent."""
 
-_Gaps = dict[tuple[str, bool], float]
+_Waits = dict[tuple[str, bool], float]
 
 
 def violations(played: History) -> Iterator[tuple[int, Violation]]:
     """Each violation, with its second."""
     for problem in played.problems:
         yield round(played.ended_at), Violation("crashes", problem)
-    gaps_s: _Gaps = {}
+    waits_s: _Waits = {}
     for excerpt in excerpts(played):
         facts = Facts(excerpt.history)
-        facts.earlier_gaps = {key: (excerpt.judged.start, gap_s) for key, gap_s in gaps_s.items()}
+        facts.earlier_waits = {key: (excerpt.judged.start, wait_s) for key, wait_s in waits_s.items()}
         for rule, find in RULES.items():
             for breach in find(facts):
                 # The seconds of noise end with the superfluous message.
                 second = breach.seconds[-1 if rule == "noise" else 0]
                 if second in excerpt.judged:
                     yield excerpt.start + second, Violation(rule, _text(breach, excerpt))
-        gaps_s = _longest_gaps_s(facts, excerpt.judged[-1])
+        waits_s = _last_waits_s(facts, excerpt.judged[-1])
 
 
 def _text(breach: Breach, excerpt: Excerpt) -> str:
@@ -46,12 +46,12 @@ def _text(breach: Breach, excerpt: Excerpt) -> str:
     return _PERIOD.sub(dated, _SENT_AT.sub("", breach.text))
 
 
-def _longest_gaps_s(facts: Facts, second: int) -> _Gaps:
-    """The longest gap so far of each problem that is flapping at this second. It may flap for weeks."""
-    gaps_s = {}
+def _last_waits_s(facts: Facts, second: int) -> _Waits:
+    """The wait of each service's last failure up to this second. A service may keep failing for weeks."""
+    waits_s = {}
     for service in facts.services:
         for is_warning in (False, True):
-            for told, failure, gap_s in clock.flapping_gaps(facts, service, is_warning=is_warning):
-                if second in told and failure[0] <= second:
-                    gaps_s[service, is_warning] = gap_s
-    return gaps_s
+            for failure, wait_s in clock.longest_waits(facts, service, is_warning=is_warning):
+                if failure[0] <= second:
+                    waits_s[service, is_warning] = wait_s
+    return waits_s

@@ -17,13 +17,14 @@ from typing import Final
 from msgspec.structs import replace
 from simulation.ideal import IdealWorld
 from simulation.process import Process
+from simulation.rules import clock
 
-from watchtower.core.alerting import due, problems
+from watchtower.core.alerting import due
 from watchtower.core.alerting.context import Context
 from watchtower.core.ledger import outbox
 from watchtower.core.model import Instant
 from watchtower.core.settings import DEFAULT_INTERVAL_S
-from watchtower.probes.track import COUNTED_PROBES
+from watchtower.probes.failed_probes import COUNTED_PROBES
 
 FOUND_S: Final = 45
 """By then every peer has probed a service that has changed, and has confirmed what it saw."""
@@ -31,7 +32,7 @@ SENT_S: Final = 20
 """After this, a message no longer makes the next one wait."""
 AWAKE_S: Final = 5
 """The peers run this long before and after a deadline, and before a change: each reports and decides."""
-WAITS_S: Final = problems.WAIT_MAX_S + 300
+WAITS_S: Final = clock.WAIT_MAX_S + 300
 """This long after a change, every wait that it began is over, and only reminders are left."""
 REMINDED_S: Final = 60
 """An overdue reminder is sent this long before the next change, so that the two share no digest."""

@@ -27,6 +27,8 @@ WITH_A_LOGIN: Final = 0.4
 """The share of the days with a site whose probes end at a login."""
 STANDING_WARNING: Final = "expires"
 FAILURES: Final = ("errs", "errs", "refuses", "hangs")
+SPARE: Final = (*SINGLES[-2:], *DEPENDENTS["database"][2:], *DEPENDENTS["broker"])
+"""Most of these have few other troubles, so that a long story about one is seldom interrupted."""
 PEER_FAULTS: Final = ("crash", "restart", "isolate", "pause", "full-disk")
 
 
@@ -37,6 +39,7 @@ def draw_plan(seed: int) -> Plan:
     troubles += [*day.lost_need(), *day.slow_need(), *day.flapping_need()]
     faults = [*day.warnings(), *troubles, *day.people(troubles), *day.peer_fault(troubles), day.wildcard()]
     faults += day.login(faults)
+    faults += [*day.crash_loop(), *day.failing_requests(), *day.deployments()]
     ordered = tuple(sorted(faults, key=lambda fault: fault.at))
     shape = Shape(features="ordinary", timers="default")
     return Plan(seed=seed, peers=3, faults=ordered, shape=shape, level="ideal", lasts=DAY_S)
@@ -117,6 +120,41 @@ class _Day:
         for name in self._random.sample(SINGLES, 2):
             share = self._random.choice(("alternates", "half", "third"))
             yield _line(self._time(), "trouble", share, name, for_s=self._length(200, 1_200))
+
+    def crash_loop(self) -> Iterator[Fault]:
+        """A service crashes several times, and then dies. It is repaired, and may die twice more."""
+        random = self._random
+        name, at = random.choice(SPARE), random.uniform(FIRST_S, LAST_S - 1_800)
+        crashes_s = [self._length(25, 70) for _ in range(random.randint(2, 4))]
+        # Each death outlasts the time after which it must ring, which doubles.
+        deaths_s = [120 * 2**number + self._length(70, 200) for number in range(random.randint(1, 3))]
+        for for_s in (*crashes_s, *deaths_s):
+            yield self._failure(at, name, for_s=for_s)
+            if kind := random.choice(("", "acknowledge", "acknowledge-page")):
+                yield _line(at + random.uniform(20, for_s + 30), kind, name)
+            at += for_s + self._length(40, 150)
+
+    def failing_requests(self) -> Iterator[Fault]:
+        """One service fails a third of its requests, and may then die. Another fails one in twenty."""
+        random = self._random
+        name, other = random.sample(SPARE, 2)
+        at, for_s = self._time(), self._length(500, 1_300)
+        yield _line(at, "trouble", random.choice(("every-third", "third")), name, for_s=for_s)
+        if random.random() < 0.5:
+            yield self._failure(at + for_s, name, for_s=self._length(90, 400))
+        yield _line(self._time(), "trouble", "twentieth", other, for_s=self._length(600, 1_200))
+
+    def deployments(self) -> Iterator[Fault]:
+        """A service is restarted under a silence or in maintenance, and has a real outage soon after."""
+        random = self._random
+        name, began = random.choice(SPARE), self._time()
+        at = began + 20
+        for _ in range(random.randint(2, 3)):
+            for_s = self._length(15, 60)
+            yield _line(at, "trouble", "refuses", name, for_s=for_s)
+            at += for_s + self._length(40, 90)
+        yield _line(began, random.choice(("silence", "maintenance")), name, for_s=at - began)
+        yield self._failure(at + self._length(10, 400), name, for_s=self._length(40, 200))
 
     def shared_host(self) -> Iterator[Fault]:
         """Dozens fail at once."""

@@ -17,7 +17,9 @@ from msgspec.structs import replace
 from watchtower.config.loader import load
 from watchtower.core.settings import Settings
 
-CHANNELS: Final = ("chat", "pager", "standby")
+WEBHOOK: Final = "webhook"
+"""The only simulated channel that is a plain webhook. The other `json://` channels have grouped routes."""
+CHANNELS: Final = ("chat", "pager", "standby", WEBHOOK)
 HISTORY_CHANNELS: Final = ("chat", "pager")
 DEPENDENTS: Final = {
     "database": tuple(f"app{number}" for number in range(1, 9)),
@@ -69,8 +71,11 @@ def _document(peers: tuple[str, ...], edits: list[str]) -> dict:
             "chat": "slack://xoxb-1234-1234-abcdefgh/#ops",
             "pager": _PAGER.format("pager"),
             "standby": _PAGER.format("standby"),
+            WEBHOOK: "json://restarter.example/",
         },
-        "escalation": {"on-call": [{"notify": ["chat", "pager"]}, {"after": "5m", "notify": "standby"}]},
+        "escalation": {
+            "on-call": [{"notify": ["chat", "pager", WEBHOOK]}, {"after": "5m", "notify": "standby"}]
+        },
         "routes": [{"match": {"severity": "critical"}, "notify": "on-call"}, {"notify": "chat"}],
         "services": services,
         "status_pages": {"public": {"title": "Shop", "services": {name: name for name in services}}},

@@ -66,7 +66,7 @@ def _paged_in_one(twins: tuple[Facts, Facts], promise: Promise) -> Iterator[Brea
 
 
 def _starting_over(facts: Facts, promise: Promise) -> Seconds:
-    """The wait for a step once flapping has settled. Chance decides in which twin a failure lasts."""
+    """The wait for a step once a relapse has rung. Chance decides in which twin a failure lasts."""
     name = promise.service
     after_s = round(promise.found_s - audience.found_s(facts.shape, name)) * promise.is_step
     since_settled = (sorted(facts.down[name] & facts.since(at)) for at in facts.settled(name))

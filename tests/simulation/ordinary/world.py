@@ -44,6 +44,11 @@ class Life(Injector):
                 time.at(until, targets.add, service, condition, -1)
         return ""
 
+    def acknowledge_page(self, _fault: Fault, who: tuple[str, ...]) -> str:
+        """Somebody acknowledges the open pages of a service in the pager's own app. No peer learns of it."""
+        self._spell("page acknowledged", who[0], 0.0)
+        return ""
+
     def certificate(self, fault: Fault, _who: tuple[str, ...]) -> str:
         """The sites share a certificate that expires `much` seconds later. It is renewed after `for`."""
         shown, renewed = self._world.targets.certificates, fault.at + fault.for_s

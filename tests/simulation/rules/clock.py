@@ -1,7 +1,7 @@
 """How long a receiver may be wrong. The numbers are those of docs/guarantees.md and the pages it links.
 
 Invariant: the clock stops only for a reason that the manual states, and that the plan or a receiver shows.
-Flapping is no such reason for an outage.
+The wait of a service that keeps failing delays its end, and never an alert.
 """
 
 from __future__ import annotations
@@ -13,12 +13,9 @@ from typing import Final
 
 from simulation import audience, placement
 from simulation.audience import Promise
-from simulation.plans import PODS
 from simulation.receivers import OWN, Claim, Delivery, Word, claim_of, read
 from simulation.rules.facts import Facts, Seconds, periods
 from simulation.targets import NAMED, PARTLY
-
-from watchtower.core.settings import DEFAULT_INTERVAL_S, Flap
 
 CALM_S: Final = 15
 """From the detection to the receiver, while nothing is broken."""
@@ -38,11 +35,19 @@ CRASH_LOOP_S: Final = 600
 LEARNED_S: Final = 4
 """A peer may not know of an alert from the last seconds with a majority."""
 INTERVAL_MAX_S: Final = 60
-FLAPPING_WAIT_MAX_S: Final = 1_800
-FLAPPING_MEMORY_INTERVALS: Final = 60
-FLAPPING_INTERVALS: Final = 4
-COUNTED_PROBES: Final = 10
-"""The numbers of docs/reference/muting.md#flapping-services."""
+UNPROBED_INTERVAL_S: Final = 30
+"""The interval of heartbeats, peers, channels and posted alerts."""
+MEMORY_INTERVALS: Final = 60
+"""A third outage within this time keeps failing, and one so soon after an announced end doubles the wait."""
+WAIT_INTERVALS: Final = 10
+FIRST_WAIT_MAX_S: Final = 300
+WAIT_MAX_S: Final = 1_800
+LASTING_INTERVALS: Final = 4
+LASTING_MIN_S: Final = 60
+LASTING_MAX_S: Final = 900
+TURNS: Final = 3
+TURNS_INTERVALS: Final = 20
+"""So many separate failures within so many intervals may be probes that succeed and fail by turns."""
 ASKED_S: Final = 10
 """Peers without a majority learn within this time what the others have sent."""
 _SEEN_BY: Final = re.compile(r"(\d+)/\d+ peers")
@@ -145,7 +150,7 @@ def _was_in_digest(facts: Facts, name: str, channels: Sequence[str], at: float) 
 
 def muted(facts: Facts, promise: Promise, wrong: Seconds) -> Seconds:
     """Guarantees 16, 18 and 22: a silence, maintenance, an acknowledgement, an inhibition or a cause."""
-    stopped = _silenced(facts, promise.service)
+    stopped = silenced(facts, promise.service)
     if promise.is_step:
         stopped |= _acknowledged(facts, promise.service)
     if promise.source:
@@ -155,17 +160,18 @@ def muted(facts: Facts, promise: Promise, wrong: Seconds) -> Seconds:
     return stopped
 
 
-def _silenced(facts: Facts, service: str) -> Seconds:
+def silenced(facts: Facts, service: str) -> Seconds:
+    """During its silences and maintenance."""
     return facts.during(facts.spans("silence", service) + facts.spans("maintenance", service))
 
 
 def _acknowledged(facts: Facts, service: str, *, is_warning: bool = False) -> Seconds:
-    """From each acknowledgement until its problem can have ended for people, or its flapping has settled."""
+    """From each acknowledgement until its problem can have ended for people, or a later failure rings."""
     failing = facts.failing[service] if is_warning else facts.broken(service)
     believed = _believed(facts, service, failing | awaited(facts, service, is_warning=is_warning))
     stopped = set[int]()
     for at in (round(at) for at, _ in facts.spans("acknowledged", service)):
-        lasted_at = at + lasting_s(facts, service) + found_s(facts, service)
+        lasted_at = at + max(CALM_S, lasting_s(facts, service) - found_s(facts, service))
         settled = [settled_at for settled_at in facts.settled(service) if settled_at > lasted_at]
         stopped |= facts.during(
             (at, min([outage[-1], *settled])) for outage in periods(believed) if at in outage
@@ -176,73 +182,123 @@ def _acknowledged(facts: Facts, service: str, *, is_warning: bool = False) -> Se
 def interval_s(facts: Facts, name: str) -> float:
     """The interval by which the waits of a service are measured."""
     service = facts.settings.services.get(name)
-    is_probed = service is not None and not audience.is_job(facts.shape, name)
-    return min(service.interval_s, INTERVAL_MAX_S) if is_probed else DEFAULT_INTERVAL_S
+    is_probed = service in facts.settings.watched and not audience.is_job(facts.shape, name)
+    return min(service.interval_s, INTERVAL_MAX_S) if is_probed else UNPROBED_INTERVAL_S
 
 
-def lasting_s(facts: Facts, name: str) -> float:
-    """A failure that lasts this long is more than flapping."""
-    return max(60, FLAPPING_INTERVALS * interval_s(facts, name))
+def lasting_s(facts: Facts, name: str, rings: int = 0) -> float:
+    """A relapse rings when it has lasted this long, after so many earlier ones have rung."""
+    return min(max(LASTING_MIN_S, LASTING_INTERVALS * interval_s(facts, name)) * 2**rings, LASTING_MAX_S)
+
+
+def first_wait_s(facts: Facts, name: str) -> float:
+    """How long a service that keeps failing must work before its end is announced, until that doubles."""
+    return min(WAIT_INTERVALS * interval_s(facts, name), FIRST_WAIT_MAX_S)
+
+
+def memory_s(facts: Facts, name: str) -> float:
+    """For how long an outage, or the announcement of its end, counts towards the wait of the next."""
+    return MEMORY_INTERVALS * interval_s(facts, name)
+
+
+def easing(facts: Facts, name: str) -> Seconds:
+    """Guarantee 26: an outage that leaves a warning ends after one interval."""
+    warned = facts.longer(facts.warned(name), found_s(facts, name))
+    return facts.longer(facts.broken(name), interval_s(facts, name)) & warned
 
 
 def awaited(facts: Facts, name: str, *, is_warning: bool) -> Seconds:
-    """Guarantee 26: when the end of a failure is not yet to be announced.
+    """Guarantee 26: when the end of a failure is not yet to be announced to people."""
+    waits = longest_waits(facts, name, is_warning=is_warning)
+    stopped = facts.during((failure[-1], failure[-1] + wait_s) for failure, wait_s in waits if wait_s)
+    return stopped if is_warning else stopped | easing(facts, name)
 
-    An outage that leaves a warning waits for one interval. A problem that people were told keeps coming waits
-    for twice the longest gap between its failures.
+
+def longest_waits(facts: Facts, name: str, *, is_warning: bool) -> Iterator[tuple[range, float]]:
+    """Each failure, with the longest wait that may follow it. The wait of an isolated one is 0.
+
+    The peers see each change up to the detection time late, so what is doubtful counts as keeping failing.
     """
-    eased = facts.longer(facts.broken(name), interval_s(facts, name)) & facts.longer(
-        facts.warned(name), found_s(facts, name)
-    )
-    stopped = set() if is_warning else eased
-    if facts.settings.alerting.flap or name in PODS:
-        window = (facts.settings.alerting.flap or Flap()).window
-        service = facts.settings.services.get(name)
-        window_s = max(MILD_S, window * (service.interval_s if service else DEFAULT_INTERVAL_S))
-        called = facts.called_flapping(name, is_warning=is_warning)
-        return stopped | (called & facts.longer(facts.failing[name], window_s))
-    # It may turn out only after its alert that the probes of a service keep failing.
-    stopped |= facts.longer(_keeps_failing(facts, name), FLAPPING_INTERVALS * interval_s(facts, name))
-    for told, failure, gap_s in flapping_gaps(facts, name, is_warning=is_warning):
-        wait_s = max(2 * (gap_s + found_s(facts, name)), FLAPPING_INTERVALS * interval_s(facts, name))
-        waiting = facts.during([(failure[-1], failure[-1])], min(wait_s, FLAPPING_WAIT_MAX_S))
-        stopped.update(second for second in waiting if second in told)
-    return stopped
-
-
-def flapping_gaps(facts: Facts, name: str, *, is_warning: bool) -> Iterator[tuple[range, range, float]]:
-    """For each failure of a flapping problem: while people were told so, the failure, and the longest gap."""
-    called = facts.called_flapping(name, is_warning=is_warning)
-    if not called:
+    if not facts.has_waits:
         return
+    late_s, first_s = found_alone_s(facts, name), first_wait_s(facts, name)
+    resumed_at, earlier_s = facts.earlier_waits.get((name, is_warning), (0, 0.0))
+    failures = _failures(facts, name, is_warning=is_warning)
+    resumed = max((failure[0] for failure in failures if failure[0] < resumed_at), default=None)
+    planned, partly = silenced(facts, name), facts.in_condition(name, *PARTLY)
+    told = _told(facts, name) if failures else set()
+    unplanned: list[range] = []
+    alerted: list[range] = []
+    wait_s, failed_at = 0.0, 0
+    for failure in failures:
+        seen = range(failure[0], min(failure[-1] + round(late_s), facts.end) + 1)
+        gap = range(failed_at, failure[0])
+        if planned.issuperset(seen):
+            # It counts for nothing, but keeps a page that is still open from closing.
+            if len(gap) <= wait_s + late_s:
+                failed_at = max(failed_at, failure[-1])
+                yield failure, wait_s
+            continue
+        if len(gap) > wait_s + memory_s(facts, name) + 2 * late_s:
+            wait_s = 0.0
+        elif wait_s and len(gap) + late_s >= first_s and _may_have_ended(facts, name, gap, seen):
+            wait_s = min(2 * wait_s, WAIT_MAX_S)
+        if not partly.isdisjoint(failure) or _keeps_failing(facts, name, failure, alerted, unplanned):
+            wait_s = wait_s or first_s
+        if failure[0] == resumed:
+            wait_s = max(wait_s, earlier_s)
+        unplanned.append(failure)
+        if not told.isdisjoint(seen):
+            alerted.append(failure)
+        failed_at = max(failed_at, failure[-1])
+        yield failure, wait_s
+
+
+def _failures(facts: Facts, name: str, *, is_warning: bool) -> list[range]:
+    """What the peers may take for separate failures. A peer that sees wrongly can begin or end one."""
     failing = facts.failing[name] if is_warning else facts.broken(name)
-    # The peers cannot have missed these failures, so no gap that they have seen spans one.
-    steady = facts.warned(name) if is_warning else facts.down[name]
-    seen = set().union(*(period for period in periods(steady) if len(period) > found_alone_s(facts, name)))
-    memory_s = max(MILD_S, FLAPPING_MEMORY_INTERVALS * interval_s(facts, name)) + found_s(facts, name)
-    problems = periods(facts.longer(failing, FLAPPING_INTERVALS * interval_s(facts, name)))
-    resumed_at, earlier_gap_s = facts.earlier_gaps.get((name, is_warning), (0, 0.0))
-    for told in periods(called):
-        # Its alert may have been muted at first.
-        began = next((problem[0] for problem in problems if told[0] in problem), told[0])
-        failures = [
-            failure
-            for failure in periods(failing)
-            if began - memory_s <= failure[-1] and failure[0] <= told[-1]
-        ]
-        for failure in failures:
-            gap_s = max(map(len, periods(set(range(failures[0][0], failure[-1])) - seen)), default=0)
-            yield told, failure, max(gap_s, earlier_gap_s if told[0] < resumed_at <= told[-1] else 0.0)
+    misled = facts.misled(name) & failing
+    parts = [failing - misled, misled]
+    if is_warning:  # an outage interrupts a warning
+        parts = [parts[0] - facts.down[name], parts[0] & facts.down[name], misled]
+    return sorted((period for part in parts for period in periods(part)), key=lambda period: period[0])
 
 
-def _keeps_failing(facts: Facts, name: str) -> Seconds:
-    """When some of its requests fail, or it fails for the third time within ten probes."""
-    failures = list(periods(facts.broken(name)))
-    within_s = COUNTED_PROBES * interval_s(facts, name)
-    thirds = (
-        third for first, third in zip(failures, failures[2:], strict=False) if third[0] - first[-1] < within_s
+def _told(facts: Facts, name: str) -> Seconds:
+    """When a channel shows a failure, or is about to. An alert may be lost or late during a fault."""
+    channels = tuple(facts.settings.channels)
+    about_to = facts.during(
+        (
+            max(0, one.at - DIGEST_S - slowed_s(facts, [one.channel], [round(one.at)], is_critical=False)),
+            one.at,
+        )
+        for one, word in facts.statements(name)
+        if word is not Word.UP or one.is_summary
     )
-    return facts.in_condition(name, *PARTLY).union(*thirds)
+    return facts.showing(name, channels, *Claim) | about_to | troubled(facts, channels)
+
+
+def _keeps_failing(
+    facts: Facts, name: str, failure: range, alerted: list[range], unplanned: list[range]
+) -> bool:
+    """Whether it may be the third outage, follow a repair at once, or be one of failures by turns."""
+    interval, late_s = interval_s(facts, name), found_alone_s(facts, name)
+
+    def count(earlier: list[range], within_s: float) -> int:
+        return sum(failure[0] - one[-1] <= within_s + late_s for one in earlier)
+
+    return (
+        count(alerted, memory_s(facts, name)) >= 2
+        or count(alerted, interval) >= 1
+        or count(unplanned, TURNS_INTERVALS * interval) >= TURNS - 1
+    )
+
+
+def _may_have_ended(facts: Facts, name: str, gap: range, next_failure: range) -> bool:
+    """Whether an end was announced before the next failure, or that message may have been kept back."""
+    ends = (one.at for one, word in facts.statements(name, *facts.for_people) if word is not Word.DOWN)
+    hindered = troubled(facts, facts.for_people).union(*map(facts.slowed, facts.for_people))
+    return any(gap[0] < at < next_failure[-1] for at in ends) or not hindered.isdisjoint(gap)
 
 
 def _believed(facts: Facts, service: str, failing: Seconds | None = None) -> Seconds:
@@ -256,14 +312,12 @@ def _explained(facts: Facts, promise: Promise, wrong: Seconds) -> Seconds:
     cause = promise.cause
     failing = facts.failing[cause] if promise.is_warning else facts.broken(cause)
     believed = _believed(facts, cause, failing)
-    stopped = believed & (
-        _silenced(facts, cause) | _acknowledged(facts, cause, is_warning=promise.is_warning)
-    )
+    stopped = believed & (silenced(facts, cause) | _acknowledged(facts, cause, is_warning=promise.is_warning))
     limit_s = round(facts.settings.alerting.suppress_s) if audience.listeners(facts.shape, cause) else 0
-    silenced = _silenced(facts, promise.service)
+    own = silenced(facts, promise.service)
     for period in periods(wrong):
         # The limit begins once the cause is the reason for muting.
-        counted = believed.intersection(dropwhile(silenced.__contains__, period)) - stopped
+        counted = believed.intersection(dropwhile(own.__contains__, period)) - stopped
         stopped.update(sorted(counted)[:limit_s])
         if not failing.isdisjoint(period):
             stopped |= facts.longer(failing, RECONNECT_S).intersection(period) - failing
@@ -358,5 +412,5 @@ def own_trouble(facts: Facts) -> Seconds:
     errors = [error for channel in channels for error in facts.permanent_errors(channel)]
     crashing = [(at, at) for peer in facts.peers for at in facts.starts(peer)[CRASH_LOOP_STARTS - 1 :]]
     seconds = troubled(facts, channels) | facts.during(errors, MILD_S) | facts.during(crashing, CRASH_LOOP_S)
-    flapping = facts.called_flapping(OWN, is_warning=True) & facts.longer(seconds, FLAPPING_WAIT_MAX_S)
+    flapping = facts.called_flapping(OWN) & facts.longer(seconds, WAIT_MAX_S)
     return seconds | facts.during(facts.spans("experiment"), facts.end) | flapping

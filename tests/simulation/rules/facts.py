@@ -7,18 +7,24 @@ rule reads as a difference of sets: `down - shown - stopped`.
 from __future__ import annotations
 
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import combinations, groupby, pairwise, permutations
+from typing import Final
 
 from msgspec import Struct
 from simulation import audience, configuration
 from simulation.history import History, Second
+from simulation.ordinary.file import WEBHOOK
 from simulation.receivers import Claim, Delivery, Pager, Reader, Word, claim_of, read
 from simulation.targets import WARNINGS
 
 Seconds = set[int]
+
+DIGESTS_APART_S: Final = 15
+"""A chat may get an alert this long before the pager does."""
 
 
 class Shown(Struct, frozen=True, kw_only=True):
@@ -52,6 +58,11 @@ class Facts:
         self.healed_at = history.healed_at
         self.end = round(history.seconds[-1].at)
         self.always: Seconds = set(range(1, self.end + 1))
+        flap = self.settings.alerting.flap
+        self.has_waits = flap is None or flap.high < 1
+        """False with `alerting.flap: {high: 100%}`."""
+        self.for_people = tuple(name for name in self.settings.channels if name != WEBHOOK)
+        """The channels whose recoveries wait: all but a plain webhook."""
         self.services = {service for _, service, _ in history.truth}
         self.down = self._by_name(lambda second: second.down)
         """When every probe of a service fails."""
@@ -63,9 +74,9 @@ class Facts:
         """When a peer runs, and nothing keeps it from probing."""
         self.watchers = Counter(second for seconds in self.watching.values() for second in seconds)
         self.steady = {round(second.at) for second in history.seconds if second.is_steady}
-        self.earlier_gaps: dict[tuple[str, bool], tuple[int, float]] = {}
-        """Only in an excerpt of a longer run. By service and whether it is the warning that flaps: a second
-        of that flapping, and its longest gap until then, which may lie before the excerpt."""
+        self.earlier_waits: dict[tuple[str, bool], tuple[int, float]] = {}
+        """Only in an excerpt of a longer run. By service and whether it is about warnings: a second, and the
+        wait of the last failure before it, which may have doubled before the excerpt."""
 
     def _by_name(self, names: Callable[[Second], Iterable[str]]) -> dict[str, Seconds]:
         found = defaultdict[str, Seconds](set)
@@ -91,9 +102,17 @@ class Facts:
 
     def in_condition(self, service: str, *conditions: str) -> Seconds:
         """When the plan gave the service one of these conditions, however briefly."""
+        return self.during(self.condition_spans(service, *conditions))
+
+    def condition_spans(self, service: str, *conditions: str) -> list[tuple[float, float]]:
+        """The same with exact times, which keep apart what is less than a second apart."""
         changes = [(at, condition) for at, name, condition in self._history.truth if name == service]
         lasting = pairwise([*changes, (self.end, "")])
-        return self.during((at, until) for (at, condition), (until, _) in lasting if condition in conditions)
+        return [(at, until) for (at, condition), (until, _) in lasting if condition in conditions]
+
+    def misled_peers(self, service: str) -> set[str]:
+        """The peers that ever saw the service wrongly."""
+        return {peer for peer, name, _, _ in self._history.misled if name == service}
 
     def misled(self, service: str) -> Seconds:
         """When some peer saw the service wrongly."""
@@ -176,7 +195,9 @@ class Facts:
         return self._history.permanent_errors(channel)
 
     def slowed(self, channel: str) -> Seconds:
-        """The hour after the channel has reached its hourly limit."""
+        """The hour after the channel has reached its hourly limit. A plain webhook has none."""
+        if channel == WEBHOOK:
+            return set()
         requests = (*self._history.receipts, *self._history.swallowed)
         sent = sorted(request.at for request in requests if request.channel == channel)
         limit = self.settings.channels[channel].rate.hour
@@ -218,21 +239,39 @@ class Facts:
         shown = (one for channel in channels for one in self.shown[channel])
         return set().union(*(one.seconds for one in shown if one.claims.get(service) in claims))
 
-    def called_flapping(self, service: str, *, is_warning: bool = False) -> Seconds:
-        """From each message that says that it keeps failing, until the end. Warnings do not delay outages."""
+    def called_flapping(self, service: str) -> Seconds:
+        """From each message that tells people that it keeps failing, until they are told of the end."""
         flapping = set[int]()
-        for delivery, word in self.statements(service):
+        for delivery, word in self.statements(service, *self.for_people):
             if word is Word.DOWN and delivery.calls_flapping(service):
-                if is_warning or claim_of(delivery, service) is not Claim.WARNING:
-                    flapping |= self.since(delivery.at)
-            elif (
-                word is Word.UP
-                and delivery.is_confirmed
-                and not (is_warning and delivery.leaves_warning(service))
-            ):
+                flapping |= self.since(delivery.at)
+            elif word is Word.UP and delivery.is_confirmed and not delivery.leaves_warning(service):
                 flapping -= self.since(delivery.at + 1)
         return flapping
 
     def settled(self, service: str) -> list[float]:
-        """When a message said that the service has stopped flapping, and fails for good."""
-        return [one.at for one, _ in self.statements(service) if "[SETTLED]" in one.about(service)]
+        """When a message said that a relapse of the service has lasted."""
+        return [one.at for one, _ in self.statements(service) if self.is_settled(one, service)]
+
+    def is_settled(self, delivery: Delivery, service: str) -> bool:
+        """Whether the message rings for a relapse. In a digest, that is an alert of what is shown already."""
+        line = delivery.about(service)
+        if not delivery.is_summary or "SETTLED" in line:
+            return "SETTLED" in line
+        if not line.endswith("keeps failing") or re.search(r"\b(STILL|now) ", line):
+            return False
+        claims = [Claim.WARNING] if claim_of(delivery, service) is Claim.WARNING else list(Claim)[1:]
+        # A shared page also shows services that have recovered, so only a chat can tell.
+        chats = [name for name in self.for_people if configuration.CHANNEL_KINDS[name] != "merging"]
+        before = round(delivery.posted_at) - 1 - DIGESTS_APART_S * bool(delivery.key)
+        return before in self.showing(service, chats if delivery.key else [delivery.channel], *claims)
+
+    @cached_property
+    def page_openers(self) -> set[Delivery]:
+        """The requests that have rung on a pager: each has opened a key that was not open."""
+        pagers, openers = defaultdict[str, Pager](Pager), set()
+        for delivery in (delivery for delivery in self.deliveries if delivery.key):
+            if not (delivery.closes or pagers[delivery.channel].joined_by(delivery)):
+                openers.add(delivery)
+            pagers[delivery.channel].take(delivery)
+        return openers

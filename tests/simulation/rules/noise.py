@@ -19,7 +19,7 @@ from simulation.rules.safety import Breach
 
 BUDGET_PER_PEER: Final = 2
 ALERTS_MAX: Final = 3
-"""A service that keeps failing gets no more alerts than this, unless the file sets `alerting.flap`."""
+"""A service that keeps failing gets no more alerts than this, unless the file turns the waits off."""
 PAGES_MAX: Final = 3
 """Services that fail at the same moment open no more pages than this."""
 RELAPSE_S: Final = 120
@@ -84,7 +84,7 @@ class Noise:
             rings = not (delivery.closes or pager.joined_by(delivery))
             pager.take(delivery)
             return rings
-        return delivery.channel not in grouping.CHANNELS
+        return delivery.channel in self._facts.for_people and delivery.channel not in grouping.CHANNELS
 
     def _judge(self, delivery: Delivery, names: list[str]) -> None:
         self.count += 1
@@ -110,6 +110,8 @@ class Noise:
         reasons = {
             "worse" if _WORSE.search(delivery.about(name)) else "once more": self._repeated,
             "acknowledged": self._acknowledged,
+            "acknowledged relapse": self._rung_although_acknowledged,
+            "brief relapse": self._rung_early,
             "reconnecting": self._reconnecting,
             "keeps failing": self._relapsed,
         }
@@ -121,7 +123,10 @@ class Noise:
     def _repeated(self, delivery: Delivery, name: str) -> float:
         """The reader's last message has the same status, and this one is no reminder or escalation."""
         status, earlier = self._known(delivery, name)
-        is_follow_up = _FOLLOW_UP.search(delivery.about(name)) or "FLAPPING" in delivery.about(name)
+        is_first_note = "FLAPPING" in delivery.about(name) and "FLAPPING" not in earlier.about(name)
+        is_follow_up = (
+            _FOLLOW_UP.search(delivery.about(name)) or self._facts.is_settled(delivery, name) or is_first_note
+        )
         is_same = earlier is not delivery and status == _status(delivery, name)
         return earlier.at if is_same and not is_follow_up else 0.0
 
@@ -134,6 +139,29 @@ class Noise:
         given = (since for since, _ in facts.spans("acknowledged", name))
         found_at = outage.start + clock.found_s(facts, name)
         return next((since for since in given if outage and found_at < since < at - clock.CALM_S), 0.0)
+
+    def _rung_although_acknowledged(self, delivery: Delivery, name: str) -> float:
+        """It rings for a relapse that somebody has acknowledged in watchtower after it began."""
+        facts, at = self._facts, round(delivery.posted_at)
+        if not facts.is_settled(delivery, name) or facts.spans("withdrawn", name):
+            return 0.0
+        relapse = _period_at(facts.down[name], at)
+        given = (since for since, _ in facts.spans("acknowledged", name))
+        found_at = relapse.start + clock.found_s(facts, name)
+        return next((since for since in given if relapse and found_at < since < at - clock.CALM_S), 0.0)
+
+    def _rung_early(self, delivery: Delivery, name: str) -> float:
+        """It rings for a relapse that cannot have lasted, or it is a quiet note that opens a page."""
+        facts, at = self._facts, round(delivery.posted_at)
+        if delivery.key and "FLAPPING" in delivery.about(name):
+            return delivery.posted_at
+        if not facts.is_settled(delivery, name):
+            return 0.0
+        failing = facts.failing[name] if claim_of(delivery, name) is Claim.WARNING else facts.broken(name)
+        # The peers may miss a recovery that is shorter than their detection time.
+        relapse = _period_at(facts.longer(failing, clock.found_s(facts, name)), at)
+        is_early = at - relapse.start < clock.lasting_s(facts, name) - clock.CALM_S
+        return relapse.start if relapse and is_early else 0.0
 
     def _reconnecting(self, delivery: Delivery, name: str) -> float:
         """The service failed with its cause, which has been back for less than a minute."""
@@ -155,11 +183,13 @@ class Noise:
         facts = self._facts
         (word, _), _ = self._known(delivery, name)
         is_alert = read(delivery)[name] is Word.DOWN and word is not Word.DOWN
-        if not is_alert or facts.settings.alerting.flap or "STILL" in delivery.about(name):
+        if not is_alert or not facts.has_waits or "STILL" in delivery.about(name):
             return 0.0
         is_warning = claim_of(delivery, name) is Claim.WARNING
         failing = facts.failing[name] if is_warning else facts.broken(name)
-        problem = _period_at(facts.longer(failing, RELAPSE_S), round(delivery.at))
+        problem = _period_at(
+            facts.longer(failing, min(RELAPSE_S, clock.first_wait_s(facts, name))), round(delivery.at)
+        )
         # An outage that ends as up is reported as recovered at once, so a warning after that is news.
         outages = (
             period[0] for period in periods(facts.broken(name)) if is_warning and period[0] < delivery.at

@@ -1,4 +1,4 @@
-"""The four rules at the receiver. One violation fails a run."""
+"""The rules at the receiver for every failure. One violation fails a run."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def alerted(facts: Facts) -> Iterator[Breach]:
             facts, wrong, stopped, name, channels, extra_s=extra_s, is_critical=is_critical, waited_s=waited_s
         ):
             what = "has a warning" if promise.is_warning else "is down"
-            text = f"{name} {what}, and {' or '.join(channels)} does not show it {_when(period)}"
+            text = f"{name} {what}, and {' or '.join(channels)} does not show it {when(period)}"
             yield Breach(service=name, seconds=period, text=text)
 
 
@@ -119,11 +119,9 @@ def _outlasts(facts: Facts, shown: Shown, names: list[str]) -> Iterator[Breach]:
     stopped = clock.undeliverable(facts, channels) | clock.unknown(facts, by) | clock.too_few(facts, by)
     stopped |= clock.paging(facts, by.channel, facts.spans("slow channel", by.channel))
     for name, claim in shown.claims.items():
-        stopped |= clock.unprobed(facts, name) | clock.awaited(facts, name, is_warning=False)
+        stopped |= clock.unprobed(facts, name) | _awaited(facts, name, claim, by.channel)
         # A login shows no recovery, so the outage is closed when its status expires.
         stopped |= facts.in_condition(name, "login") & facts.longer(facts.down[name], LAST_STATUS_S)
-        if claim is not Claim.OUTAGE:
-            stopped |= clock.awaited(facts, name, is_warning=True)
     is_critical = set(shown.claims.values()) == {Claim.OUTAGE}
     if not is_critical:
         stopped |= facts.without_majority
@@ -136,9 +134,19 @@ def _outlasts(facts: Facts, shown: Shown, names: list[str]) -> Iterator[Breach]:
             facts, seconds, stopped, slowest, channels, extra_s=held_s, is_critical=is_critical
         )
         if period := next(late, None):
-            text = f"{by.channel} still shows {by.subject!r} of {by.at:.0f}, which is over, {_when(period)}"
+            text = f"{by.channel} still shows {by.subject!r} of {by.at:.0f}, which is over, {when(period)}"
             yield Breach(service=max(names, key=lambda name: len(warned[name])), seconds=period, text=text)
             return
+
+
+def _awaited(facts: Facts, name: str, claim: Claim, channel: str) -> Seconds:
+    """The waits for the end of that claim. A plain webhook has them only without a majority."""
+    waits = clock.awaited(facts, name, is_warning=False)
+    if claim is not Claim.OUTAGE:
+        waits |= clock.awaited(facts, name, is_warning=True)
+    if channel in facts.for_people:
+        return waits
+    return clock.easing(facts, name) | (waits & facts.without_majority)
 
 
 def _true(facts: Facts, name: str, claim: Claim) -> Seconds:
@@ -161,7 +169,7 @@ def truthful(facts: Facts) -> Iterator[Breach]:
                 and not _may_be_true(facts, name, delivery)
             ):
                 text = f"{delivery.at:.0f} {delivery.channel} gets {delivery.subject!r}, untrue of {name}"
-                yield Breach(service=name, seconds=_moment(delivery), text=text)
+                yield Breach(service=name, seconds=moment(delivery), text=text)
 
 
 def _may_be_true(facts: Facts, name: str, delivery: Delivery) -> bool:
@@ -198,13 +206,13 @@ def mentioned(facts: Facts) -> Iterator[Breach]:
     for promise in (promise for promise in audience.promises(facts.shape) if not promise.is_step):
         name = promise.service
         for outage in periods(facts.down[name]):
-            if _was_watched(facts, promise, outage) and _is_unmentioned(facts, promise, outage):
-                text = f"{name} was down {_when(outage)}, unknown to {' or '.join(promise.channels)}"
+            if was_watched(facts, promise, outage) and _is_unmentioned(facts, promise, outage):
+                text = f"{name} was down {when(outage)}, unknown to {' or '.join(promise.channels)}"
                 yield Breach(service=name, seconds=outage, text=text)
         yield from _without_slow_need(facts, promise) if promise.cause else ()
 
 
-def _was_watched(facts: Facts, promise: Promise, outage: range) -> bool:
+def was_watched(facts: Facts, promise: Promise, outage: range) -> bool:
     """Whether steady peers have watched it for their detection time, after it was last muted."""
     name, seconds = promise.service, set(outage)
     muted = clock.muted(facts, promise, seconds) & facts.longer(seconds, clock.found_s(facts, name))
@@ -278,12 +286,14 @@ def _without_slow_need(facts: Facts, promise: Promise) -> Iterator[Breach]:
         first = next((alert for alert in alerts if round(alert.at) in outage), None)
         if first and round(first.posted_at) in known and not first.names(need):
             text = f"{first.at:.0f} {first.channel} gets {first.subject!r}, and nothing of {need}'s warning"
-            yield Breach(service=name, seconds=_moment(first), text=text)
+            yield Breach(service=name, seconds=moment(first), text=text)
 
 
-def _moment(delivery: Delivery) -> range:
+def moment(delivery: Delivery) -> range:
+    """The second of its arrival."""
     return range(round(delivery.at), round(delivery.at) + 1)
 
 
-def _when(period: range) -> str:
+def when(period: range) -> str:
+    """The period in words, which histories/judging.py can date."""
     return f"from {period[0]} to {period[-1]}"
