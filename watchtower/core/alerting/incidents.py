@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import adoption, announce, groups, holds, pagers, problems, routing
+from watchtower.core.alerting import adoption, announce, flapping, groups, holds, pagers, problems, routing
 from watchtower.core.alerting.context import (
     Context,
     agreed_finding,
@@ -147,9 +147,10 @@ def _of_open(context: Context, incident: Incident, held: HeldVerdict) -> Command
     is_milder = incidents.move(incident.level, status.level) is Move.EASED
     is_new_outage = status.is_outage and not problems.is_down(incident)
     if is_milder and not is_new_outage and _lacks_votes(context, incident, held):
-        if not incident.awaits_end:
+        if not (incident.awaits_end or _is_ring_due(context, incident)):
             return None
-        status = replace(status, level=incident.level, severity=incident.severity)
+        is_outage = problems.is_down(incident)
+        status = replace(status, level=incident.level, severity=incident.severity, is_outage=is_outage)
     course = problems.following(context, incident, status)
     problem = course.outage or course.warning
     # Only the summary at its end mentions an outage that has waited for a cause in vain.
@@ -166,6 +167,13 @@ def _of_open(context: Context, incident: Incident, held: HeldVerdict) -> Command
     if is_same and not (has_news or _is_confirmed_now(incident, held)):
         return None
     return _shift_course(context, incident, status, course)
+
+
+def _is_ring_due(context: Context, incident: Incident) -> bool:
+    problem = incident.problem
+    return (
+        problem is not None and flapping.rings_wall(incident, problem, context.settings) <= context.now.wall
+    )
 
 
 def _adoption(context: Context, incident: Incident) -> Shift:

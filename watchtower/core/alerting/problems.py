@@ -60,6 +60,8 @@ CONDITION_MEMORY_MIN_S: Final = 300.0
 """A condition that fails again within this time, or within `flapping.memory_s`, is no news."""
 AFTER_EXPERIMENT_S: Final = 30.0
 """A failure that is confirmed this soon after an experiment is still put down to it."""
+JUST_BACK_S: Final = 120.0
+"""Within this time after a lost majority, the votes have said what has happened meanwhile."""
 ENDED_KEPT: Final = 5
 _FAILING: Final = (Opinion.DOWN, Opinion.DEGRADED)
 _NO_VERDICT: Final = Verdict(level=None, reason="")
@@ -262,6 +264,8 @@ def _is_by_turns(status: Status) -> bool:
 
 def _failing(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:
     now_wall = context.now.wall
+    if _has_relapsed_unseen(context, incident, problem, status):
+        problem = replace(problem, well_wall=status.since_wall)
     if problem.well_wall:
         since_wall = status.since_wall or now_wall
         if _is_uncovered(context, incident, problem, since_wall):
@@ -281,6 +285,13 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
     return problem
 
 
+def _has_relapsed_unseen(context: Context, incident: Incident, problem: Problem, status: Status) -> bool:
+    """True if the votes show a later failure than the ledger, which could not record the recovery."""
+    is_back = context.own_votes is None and context.now.boot - context.view.resumed_boot < JUST_BACK_S
+    is_later = status.since_wall > problem.failed_wall + interval_s(incident.service, context.settings)
+    return is_back and is_later and problem.is_flapping and not problem.well_wall
+
+
 def _alerts(context: Context, incident: Incident, problem: Problem) -> list[Notification]:
     items = (item for item in notifications_of(context, incident) if item.outage_number == problem.number)
     return [item for item in items if outbox.is_standing_alert(context.state, item)]
@@ -293,7 +304,9 @@ def _was_alerted(context: Context, incident: Incident, problem: Problem) -> bool
 
 
 def _is_uncovered(context: Context, incident: Incident, problem: Problem, since_wall: float) -> bool:
-    """True if the acknowledgement does not cover the outage's failure that began at `since_wall`."""
+    """True if the acknowledgement does not cover the failure that began at `since_wall`."""
+    if incident.ack and incident.ack.at_wall > context.now.wall:
+        return True  # a clock was ahead, and it would seem to be given for every later failure
     if incident.ack is None or not problem.number:
         return False
     if 0 < problem.ends_wall <= since_wall:  # no peer was there to announce the end

@@ -14,7 +14,7 @@ from support.core.day import BETWEEN, FILE, Day, alert, end, flapping
 from watchtower.core import commands as c
 from watchtower.core.alerting.flapping import rings_wall, wait_s
 from watchtower.core.ledger import pruning
-from watchtower.core.model import Acknowledgement, Level, ProblemEnd, Signal
+from watchtower.core.model import Acknowledgement, Level, Opinion, ProblemEnd, Signal, Vote
 from watchtower.core.records.chaos import Run
 from watchtower.notify.providers.webhook import webhook_body
 
@@ -128,6 +128,33 @@ def test_a_relapse_does_not_ring_for_who_has_acknowledged_it() -> None:
     day.acknowledge("shop")
     assert day.be("down", 600) == []
     assert day.be("up", 20) + day.be("down", 125) == RINGS
+
+
+@pytest.mark.slow
+def test_a_death_rings_although_the_ledger_has_missed_the_repair_before_it() -> None:
+    day = flapping("up")
+    day.be("down", 20)
+    day.acknowledge("shop")
+    day.now_s += 200
+    day.view = replace(day.view, resumed_boot=day.now_s)
+    assert day.be("down", 125) == RINGS
+
+
+@pytest.mark.slow
+def test_a_death_rings_after_an_acknowledgement_by_a_clock_that_is_ahead() -> None:
+    day = flapping("up")
+    ack = Acknowledgement(by="ops", note="", at_wall=WALL + 3_600)
+    day.book.must("a", c.Acknowledge(incident=2, ack=ack, by="ops", at_wall=ack.at_wall))
+    assert day.be("down", 125) == ["flapping", *RINGS]
+
+
+@pytest.mark.slow
+def test_a_death_rings_although_only_one_peer_can_still_judge_it() -> None:
+    day = flapping("up")
+    day.acknowledge("shop")
+    day.be("down", 30)
+    day.votes_of = dict.fromkeys("bc", {"shop": Vote(opinion=Opinion.UNKNOWN)})
+    assert "settled" in [message.kind for message in day.until(day.now_s + 100).messages("pager")]
 
 
 @pytest.mark.slow
