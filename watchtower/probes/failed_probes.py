@@ -52,8 +52,8 @@ class FailedProbes:
 
     @property
     def counted(self) -> tuple[int, int] | UnsetType:
-        """How many of how many probes have failed, if a success lies between failures."""
-        is_by_turns = len(self._latest.split()) > 1
+        """How many of how many probes have failed, if three failures are separate, or two are close."""
+        is_by_turns = len(self._latest.split()) > 2 or "x x" in self._latest or "x  x" in self._latest
         return (self._latest.count("x"), len(self._latest)) if is_by_turns else UNSET
 
     def take(self, result: Result, interval_s: float, now_boot: float) -> None:

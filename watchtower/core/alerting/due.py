@@ -72,7 +72,7 @@ def _of_incident(context: Context, incident: Incident) -> Iterator[float]:
     if problem := incident.problem:
         yield problem.ends_wall - now_wall
         yield problems.warns_wall(incident.service, problem, context.settings) - now_wall
-        yield flapping.rings_wall(incident, problem, context.settings) - now_wall
+        yield flapping.rings_wall(incident, problem, context.settings, now_wall) - now_wall
     if incident.grouped:
         yield muting.limit_wall(context, incident) - now_wall
     if incident.muted:

@@ -14,7 +14,8 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
-from watchtower.core.model import Incident, Problem, ProblemEnd
+from watchtower.core.ledger import timeline
+from watchtower.core.model import Incident, Problem, ProblemEnd, zero_if_future
 from watchtower.core.settings import Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 
@@ -64,8 +65,8 @@ def wait_s(subject: str, since_wall: float, earlier: Sequence[ProblemEnd], setti
     return first_wait_s(its_interval_s) if is_third or since_wall - last.at_wall <= its_interval_s else 0.0
 
 
-def rings_wall(incident: Incident, problem: Problem, settings: Settings) -> float:
-    """When the problem's present failure rings if it lasts; infinite if it does not.
+def rings_wall(incident: Incident, problem: Problem, settings: Settings, now_wall: float) -> float:
+    """When the problem's present failure rings if it lasts outside a silence; infinite if it does not.
 
     It does not ask whether there was an earlier acknowledgement: one given at the pager never reaches us.
     """
@@ -75,4 +76,5 @@ def rings_wall(incident: Incident, problem: Problem, settings: Settings) -> floa
         return math.inf
     first_s = max(LASTING_MIN_S, LASTING_INTERVALS * interval_s(incident.service, settings))
     doubled_s = math.ldexp(first_s, min(problem.rings, 4))  # four doublings always reach the limit
-    return problem.failed_wall + min(doubled_s, LASTING_MAX_S)
+    silenced_wall = zero_if_future(timeline.silenced_until_wall(incident), now_wall)
+    return max(problem.failed_wall, silenced_wall) + min(doubled_s, LASTING_MAX_S)

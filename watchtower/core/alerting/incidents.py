@@ -170,9 +170,9 @@ def _of_open(context: Context, incident: Incident, held: HeldVerdict) -> Command
 
 
 def _is_ring_due(context: Context, incident: Incident) -> bool:
-    problem = incident.problem
+    problem, now_wall = incident.problem, context.now.wall
     return (
-        problem is not None and flapping.rings_wall(incident, problem, context.settings) <= context.now.wall
+        problem is not None and flapping.rings_wall(incident, problem, context.settings, now_wall) <= now_wall
     )
 
 

@@ -29,7 +29,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from watchtower.core.alerting import flapping, routing
+from watchtower.core.alerting import flapping, groups, routing
 from watchtower.core.alerting.context import Context, notifications_of, severity, severity_now
 from watchtower.core.alerting.flapping import interval_s, probed
 from watchtower.core.ledger import incidents, outbox
@@ -279,7 +279,7 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
     if _is_by_turns(status) and problem.level is not Level.DEGRADED:
         problem = _as_flapping(context, incident, problem)
     # The incident's muting may date from the wait, when only silences applied.
-    has_lasted = now_wall >= flapping.rings_wall(incident, problem, context.settings)
+    has_lasted = now_wall >= flapping.rings_wall(incident, problem, context.settings, now_wall)
     if has_lasted and not incident.awaits_end:
         return replace(problem, rings=problem.rings + 1, has_rung=True)
     return problem
@@ -294,7 +294,8 @@ def _has_relapsed_unseen(context: Context, incident: Incident, problem: Problem,
 
 def _alerts(context: Context, incident: Incident, problem: Problem) -> list[Notification]:
     items = (item for item in notifications_of(context, incident) if item.outage_number == problem.number)
-    return [item for item in items if outbox.is_standing_alert(context.state, item)]
+    standing = (item for item in items if outbox.is_standing_alert(context.state, item))
+    return [item for item in standing if not groups.is_within_wait(context, item)]
 
 
 def _was_alerted(context: Context, incident: Incident, problem: Problem) -> bool:

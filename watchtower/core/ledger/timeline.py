@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import pairwise
+from typing import Final
 
 from watchtower.core.ledger.incidents import TIMELINE_KEPT, Move, move
 from watchtower.core.meanings import StepKind
 from watchtower.core.model import Incident, MuteReason, Notice, Step
+
+_PLANNED: Final = (MuteReason.SILENCED, MuteReason.MAINTENANCE)
 
 
 def acknowledged_walls(incident: Incident) -> list[float]:
@@ -82,9 +85,15 @@ def predates_end_of_acknowledgement(incident: Incident, notice: Notice) -> bool:
     return notice.at_wall < end.at_wall or any(notice.at_wall == step.at_wall for step in earlier)
 
 
+def silenced_until_wall(incident: Incident) -> float:
+    """When the latest silence or maintenance ceased to mute it; 0.0 if none has."""
+    mutings = (step for step in incident.timeline if step.kind in (StepKind.MUTED, StepKind.UNMUTED))
+    ends = [step.at_wall for before, step in pairwise(mutings) if before.meaning.mute_reason in _PLANNED]
+    return ends[-1] if ends else 0.0
+
+
 def was_silenced_since(incident: Incident, since_wall: float) -> bool:
     """True if a silence or maintenance has begun to mute it after that time."""
-    planned = MuteReason.SILENCED, MuteReason.MAINTENANCE
     return any(
-        step.at_wall > since_wall and step.meaning.mute_reason in planned for step in incident.timeline
+        step.at_wall > since_wall and step.meaning.mute_reason in _PLANNED for step in incident.timeline
     )

@@ -23,6 +23,7 @@ from watchtower.core.model import (
 SEPARATE_FAILURES: Final = 4
 APART_S: Final = 2.0
 """The probes of two peers that are closer than this may have met the same brief failure."""
+UNRELATED_S: Final = 60.0
 
 
 def is_struggling(vote: Vote) -> bool:
@@ -57,11 +58,11 @@ def failed_wall(votes: Sequence[Vote]) -> float:
 
 
 def are_by_turns(votes: Sequence[Vote]) -> bool:
-    """True if one peer's probes are, or a peer has got over a failure before that of another began."""
+    """True if one peer's probes are, or a peer has got over a failure just before that of another began."""
     began_wall = max((vote.since_wall for vote in votes if vote.opinion is Opinion.DOWN), default=0.0)
     over = _recent([vote for vote in votes if vote.opinion is not Opinion.DOWN and not vote.suspect])
     counted = (one for one in over if one.count and one.is_ongoing and one.is_answered)
-    return bool(by_turns(votes)) or any(one.last_wall + APART_S < began_wall for one in counted)
+    return bool(by_turns(votes)) or any(APART_S < began_wall - one.last_wall < UNRELATED_S for one in counted)
 
 
 def by_turns(votes: Sequence[Vote]) -> list[tuple[int, int]]:

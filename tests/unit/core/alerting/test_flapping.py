@@ -61,7 +61,7 @@ def test_when_a_relapse_rings(interval_s: float, fields: dict, ack_wall, expecte
     problem = replace(records.problem(1), **{"failed_wall": 0.0, "failures": 2, **fields})
     ack = ack_wall and Acknowledgement(by="ops", note="", at_wall=ack_wall)
     config = settings(service("web", interval_s=interval_s))
-    assert rings_wall(records.incident(ack=ack), problem, config) == expected_s
+    assert rings_wall(records.incident(ack=ack), problem, config, 0.0) == expected_s
 
 
 @pytest.mark.slow
@@ -158,11 +158,12 @@ def test_a_death_rings_although_only_one_peer_can_still_judge_it() -> None:
 
 
 @pytest.mark.slow
-def test_a_relapse_under_a_silence_rings_after_it_and_delays_no_step() -> None:
+def test_a_relapse_under_a_silence_rings_once_it_has_lasted_after_that() -> None:
     day = flapping("up")
     day.silence(200)
     assert day.be("down", 195) == []
-    assert day.be("down", 10) == ["flapping", *RINGS]
+    assert day.be("down", 120) == ["flapping"]
+    assert day.be("down", 10) == RINGS
     assert day.be("down", 290) == []
     assert day.be("down", 10) == ["standby rings"]
 
@@ -186,6 +187,11 @@ def test_outages_under_a_silence_count_for_nothing_and_date_no_later_one(well: s
     assert day.be("down", 10) == alert(well)
     assert day.last().outage_since_wall == began_wall
     assert day.be(well, 35) == end(well)
+
+
+def test_outages_that_end_within_the_wait_of_their_group_count_for_nothing() -> None:
+    day = Day(FILE.replace("notify: on-call}", "notify: on-call, group_by: [team], group_wait: 30s}"))
+    assert [kind for _ in range(4) for kind in day.be("down", 10) + day.be("up", 20)] + day.be("up", 60) == []
 
 
 def test_the_outages_of_an_experiment_do_not_count() -> None:

@@ -127,6 +127,13 @@ def test_failing_requests_under_a_silence_keep_an_open_page_open() -> None:
 
 
 @pytest.mark.slow
+def test_a_stray_failure_minutes_before_an_outage_delays_no_recovery() -> None:
+    day, once = ProbedDay(), iter([True])
+    day.run(150, lambda _: next(once, False))
+    assert day.run(60, always) + day.run(35) == ALERT + END
+
+
+@pytest.mark.slow
 def test_a_crash_loop_is_no_partial_outage() -> None:
     day = ProbedDay()
     for _ in range(6):
