@@ -45,7 +45,6 @@ def _converted(context: Context, incident: Incident, problem: Problem) -> Proble
         stored_flapping=None,
         stored_gap_s=0.0,
         wait_s=_wait_s(context, incident),
-        has_relapsed=stored is not StoredFlapping.BEGUN,
         has_rung=stored is StoredFlapping.SETTLED,
     )
 
