@@ -72,17 +72,18 @@ class Message(Struct, frozen=True):
     follow_up: FollowUp | None = None
 
 
-def _awaits_recovery(alert: Notification, wanted: Wanted) -> bool:
-    """True for a program that has yet to get the recovery of an outage, for which people wait."""
-    return wanted.follows_each_failure(alert) and not wanted.has_had_end and wanted.wants_recovery(alert)
+def _awaits(kind: NoticeKind, alert: Notification, wanted: Wanted) -> bool:
+    """True for a program that has yet to get that end of an outage, for which people wait."""
+    return wanted.follows_each_failure(alert) and wanted.last_end is not kind and wanted.wants_recovery(alert)
 
 
 def _has_recovered(alert: Notification, wanted: Wanted) -> bool:
-    return wanted.incident.level is Level.UP and _awaits_recovery(alert, wanted)
+    return wanted.incident.level is Level.UP and _awaits(NoticeKind.RESOLVED, alert, wanted)
 
 
 def _has_outage_ended(alert: Notification, wanted: Wanted) -> bool:
-    return bool(alert.outage_number) and _awaits_recovery(alert, wanted)
+    is_warning = wanted.incident.level is not Level.UP
+    return is_warning and bool(alert.outage_number) and _awaits(NoticeKind.EASED, alert, wanted)
 
 
 def _fails_some_requests(alert: Notification, wanted: Wanted) -> bool:
@@ -95,7 +96,7 @@ def _fails_again(alert: Notification, wanted: Wanted) -> bool:
     now, then = wanted.incident.problem, alert.notice.problem
     is_same_outage = 0 < wanted.incident.outage_number == alert.outage_number
     has_failed = is_same_outage and now is not None and now.failures > (then.failures if then else 1)
-    return has_failed or wanted.has_had_end
+    return has_failed or wanted.last_end is not None
 
 
 def _has_lasted(alert: Notification, wanted: Wanted) -> bool:

@@ -97,9 +97,10 @@ class Wanted:
         return held is not None and held.verdict.fails_some_requests and self.incident.level is not Level.UP
 
     @property
-    def has_had_end(self) -> bool:
-        """True if the last message of the channel is a recovery."""
-        return self.everywhere[self.channel].last_end is not None
+    def last_end(self) -> NoticeKind | None:
+        """The kind of the channel's last message, if that is a recovery."""
+        end = self.everywhere[self.channel].last_end
+        return end.kind if end else None
 
     def follows_each_failure(self, alert: Notification) -> bool:
         """True if the channel, which shows `alert`, is a program that gets each outage and each recovery."""

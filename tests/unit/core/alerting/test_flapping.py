@@ -388,7 +388,9 @@ def test_a_program_hears_again_of_a_warning_that_returns_during_the_wait() -> No
     for status, for_s in (("down", 10), ("up", 10)):
         day.be(status, for_s)
     assert day.last("hook").kind == "resolved"
-    day.be("cert", 305)
+    day.be("cert", 5)
+    assert day.last("hook").kind == "eased"
+    day.be("cert", 300)
     body = webhook_body(day.last("hook"))
     assert (body["kind"], body["incident"]["level"]) == ("firing", "degraded")
 
