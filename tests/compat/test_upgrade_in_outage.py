@@ -133,7 +133,7 @@ def test_an_upgrade_during_outages_that_began_in_a_warning(shop: Shop) -> None:
 
 
 def test_an_upgrade_during_a_flapping_outage(shop: Shop) -> None:
-    """The site keeps failing throughout the upgrade. Nobody is paged again, and a webhook gets each outage."""
+    """The site keeps failing throughout the upgrade. No page rings again, and a webhook gets each outage."""
     with shop.flapping("shop"):
         shop.wait_told("shop", "flapping")
         wait_for(lambda: "FLAPPING" in "".join(shop.pager.open_pages()), 60, "the page about the flapping")

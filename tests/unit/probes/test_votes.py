@@ -481,6 +481,8 @@ def test_a_repeated_success_does_not_wake_the_reporter() -> None:
     for _ in range(2):
         watch.see("web", UP)
         assert watch.vantage.may_report("web"), "until the way back is reported"
+    watch.pass_s(320)  # until then, the failure could become one of several
+    watch.see("web", UP)
     watch.settle()
     assert not watch.vantage.may_report("web")
     assert not watch.vantage.may_report("stranger")

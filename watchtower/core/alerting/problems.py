@@ -124,7 +124,7 @@ def conditions(context: Context, subject: str, level: Level, course: Course) -> 
     failing = {name for name, count in counts.items() if level is Level.PARTIAL or 2 * count > len(seen)}
     held = context.view.held_verdicts.get(subject)
     if held and held.verdict.fails_some_requests:
-        return frozenset((*failing, SOME_REQUESTS_FAIL))
+        return frozenset(failing | {SOME_REQUESTS_FAIL})
     outage = course.outage or next(reversed(course.ended), None)
     ended_wall = (outage.well_wall or context.now.wall) if outage else 0.0
     down = (vote for vote in votes if vote.opinion is Opinion.DOWN)

@@ -31,7 +31,7 @@ def waiting(**fields: Any) -> Notification:
 def chat(row: ChannelRow | None = None, rate: Rate | None = None, **fields: Any) -> ChannelState:
     """The channel with that row, and all peers in turn."""
     instead = fields.get("fallback", "mail")
-    configured = Channel(name="chat", url=Secret("x"), schema="json", rate=rate or Rate(), fallback=instead)
+    configured = Channel(name="chat", url=Secret("x"), schema="mmost", rate=rate or Rate(), fallback=instead)
     closed = fields.pop("closed", {})
     row = row or ChannelRow()
     alone = channel_state(configured, "chat", row, turns=PEERS, closed=closed, now_wall=NOW)
@@ -334,3 +334,11 @@ def test_a_fallback_may_have_a_fallback() -> None:
     item = waiting(failures=1, created_wall=NOW - 900)
     item = replace(item, notice=replace(item.notice, instead_of="pager"))
     assert next_attempt(item, chat(fallback="mail"), NOW).channel == "mail"
+
+
+@pytest.mark.parametrize(("rate", "is_limited"), [(Rate(), False), (Rate(is_hard=True), True)])
+def test_a_webhook_has_an_hourly_limit_only_if_the_file_sets_one(rate: Rate, is_limited: bool) -> None:
+    hook = Channel(name="hook", url=Secret("x"), schema="json", rate=rate)
+    row = ChannelRow(hour=HOUR, hour_sent=500, recent=(NOW - 10,))
+    channel = channel_state(hook, "hook", row, turns=PEERS, closed={}, now_wall=NOW)
+    assert (next_attempt(waiting(), channel, NOW).at_wall > NOW) is is_limited

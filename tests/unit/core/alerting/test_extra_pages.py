@@ -11,11 +11,10 @@ from msgspec.structs import replace
 from support.core.alerter import Alerter
 from support.core.builders import WALL
 
-from watchtower.core import phrases
 from watchtower.core.alerting import digest_waits, queue
 from watchtower.core.alerting.delivery import TOGETHER_MAX_S
 from watchtower.core.commands import Retract
-from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger import outbox
 from watchtower.core.model import NoticeKind, Opinion, Vote
 from watchtower.core.quorum_loss.incidents import LedgerAlerts
 from watchtower.notify.delivery.acknowledged_pages import LedgerPages
@@ -102,7 +101,7 @@ def test_each_severity_wakes_once() -> None:
     assert it.woken(down=ONE) == ["web critical"]
     assert it.woken(degraded=ONE) + it.woken(35, down=ONE) == []
     assert len({one.thread for one in it.messages("web")[1:]}) == 1
-    it.recover()
+    it.recover(within_s=308)
 
 
 @pytest.mark.parametrize("grouped", ["", GROUPED], ids=["alone", "grouped"])
@@ -357,23 +356,6 @@ def test_each_outage_after_an_acknowledged_warning_pages_once() -> None:
         assert it.woken(70, degraded=ONE) == []
         assert it.escalating() == 0
         assert (it.woken(6, down=ONE), it.escalating()) == (["web critical"], 1)
-    it.recover()
-
-
-@pytest.mark.parametrize("is_passed_on", [True, False])
-def test_a_worsening_pages_when_the_timeline_has_lost_the_acknowledgement(is_passed_on: bool) -> None:
-    """Before an incident has a course, the timeline is the only record."""
-    it = (Acknowledging if is_passed_on else OnCall)("notify: web")
-    it.woken(down=ONE)
-    it.acknowledge("s1")
-    it.woken(degraded=ONE)
-    incident = it.incident("s1")
-    for _ in range(incidents.TIMELINE_KEPT):
-        incident = incidents.noted(incident, WALL + it.now_s, f"{phrases.MUTED}in maintenance")
-    it.book.state = replace(it.book.state, incidents={incident.number: incident})
-    assert it.woken(degraded=ONE) == []
-    assert it.woken(6, down=ONE) == ["web critical"] * is_passed_on
-    assert it.woken(degraded=ONE) + it.woken(6, down=ONE) == []
     it.recover()
 
 

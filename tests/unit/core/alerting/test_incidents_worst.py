@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from support.core.builders import PEERS, WALL, Book, service, settings
+from support.core.builders import PEERS, WALL, Book, for_people, service, settings
 
 from watchtower.core import commands as c
 from watchtower.core.model import Incident, Level, NoticeKind, Opinion, Outcome, Severity, Vote
 from watchtower.notify.messages.render import render
 
-CONFIG = settings(service("web"))
+CONFIG = for_people(settings(service("web")))
 
 
 def outage(*steps: str) -> Book:
@@ -43,7 +43,7 @@ DOWN, SLOW, UP = "down down down", "degraded degraded degraded", "up up up"
     [
         ((DOWN, SLOW, UP), "down in step 1"),
         ((SLOW, DOWN, SLOW, UP), "down in step 2"),
-        ((DOWN, SLOW, DOWN, UP), "down in step 3"),
+        ((DOWN, SLOW, DOWN, UP, UP), "down in step 3"),
     ],
     ids=["eases", "worsens and eases", "down twice"],
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from support.core.builders import PEERS, WALL, Book, instant, service, settings
+from support.core.builders import PEERS, WALL, Book, for_people, instant, service, settings
 
 from watchtower.core import commands as c
 from watchtower.core.commands import TryChannels
@@ -116,7 +116,7 @@ def test_the_hourly_limit_is_announced_once_despite_pruning(monkeypatch: pytest.
     """The hourly limit notice is kept for its hour."""
     monkeypatch.setattr(pruning, "FINISHED_KEPT", 0)
     book = Book()
-    config = settings(service("web"))
+    config = for_people(settings(service("web")))
     rate = Rate(hour=1)
     config = replace(config, channels={"chat": replace(config.channels["chat"], rate=rate)})
     notified(book, book.opened("first"))

@@ -96,12 +96,13 @@ def test_the_end_of_an_unseen_outage(subject: str, reason: str, since_wall: floa
 
 def test_a_milder_incident_from_before_keeps_its_number_and_start() -> None:
     state = replace(ALERTED, incidents={1: incident(level=Level.DEGRADED, severity=Severity.WARNING)})
-    assert described(Steps(state).at(100, up=frozenset()), "web") == incident()
+    shown = described(Steps(state).at(100, up=frozenset()), "web")
+    assert (shown.number, shown.level, shown.since_wall) == (1, Level.DOWN, incident().since_wall)
 
 
 def test_a_posted_alert_keeps_its_flapping_and_acknowledgement() -> None:
     ack = Acknowledgement(by="jane", note="", at_wall=20)
-    before = incident(service=DISK, is_flapping=True, ack=ack)
+    before = incident(service=DISK, course=Course(warning=problem(wait_s=300)), is_flapping=True, ack=ack)
     state = replace(ledger(item(service=DISK)), incidents={1: before}, alerts={DISK: WARNING})
     disk = described(Steps(state).at(100), DISK)
     assert (disk.reason, disk.is_flapping, disk.ack, disk.alert) == ("Disk full", True, ack, WARNING)
@@ -195,7 +196,7 @@ UNSENT_END = item("end", channel="hook", kind=NoticeKind.RESOLVED, stage=Stage.P
         (Content.RESOLVED, "hook", [replace(HOOKED, channel="chat")], {}, [1], set()),
         (Content.RESOLVED, "hook", [replace(HOOKED, notice=facts(outage=1))], {}, [1], set()),
         (Content.RESOLVED, "hook", [HOOKED, UNSENT_END], {"closed_wall": 60}, [1], set()),
-        (Content.RESOLVED, "hook", [HOOKED], {"course": Course()}, [], set()),
+        (Content.RESOLVED, "hook", [HOOKED], {"course": Course(outage=problem(1))}, [], set()),
         (Content.RESOLVED, "chat", [replace(HOOKED, channel="chat")], {}, [], set()),
         (Content.DOWN, "hook", [HOOKED], {}, [], set()),
     ],

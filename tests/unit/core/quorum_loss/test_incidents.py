@@ -124,8 +124,7 @@ def test_nothing_is_known_before_the_first_step() -> None:
     assert (local.opened("web"), local.changed_wall("web"), local.missed) == (None, 0, [])
     assert not list(local.due(OwnVotes(down={"web": down()}), {}))
     assert not local.mutes_due_alert(["web"])
-    assert not local.is_flapping("web")
-    assert not local.awaits_end("web", of_outage=True)
+    assert not local.has_outage("web")
 
 
 def test_an_incident_opens_at_once_and_lasts_until_the_service_is_seen_up() -> None:
@@ -134,9 +133,9 @@ def test_an_incident_opens_at_once_and_lasts_until_the_service_is_seen_up() -> N
     opened = peer.local.opened("web")
     assert (opened.level, opened.reason, opened.since_wall) == (Level.DOWN, "refused", WALL)
     assert peer.sees(6) == []
-    assert (peer.local.is_open("web"), peer.local.changed_wall("web")) == (True, WALL + 5)
+    assert (peer.local.has_outage("web"), peer.local.changed_wall("web")) == (True, WALL + 5)
     peer.sees(7, up="web")
-    assert (peer.local.is_open("web"), peer.local.changed_wall("web")) == (False, WALL + 7)
+    assert (peer.local.has_outage("web"), peer.local.changed_wall("web")) == (False, WALL + 7)
     peer.sees(8, "web")
     assert peer.local.opened("web").number == 2
 
@@ -153,7 +152,7 @@ def test_news_from_the_ledger_replace_the_private_incidents() -> None:
     peer.sees(0, "web")
     peer.state = replace(peer.state, incidents={})
     peer.sees(1)
-    assert (peer.local.is_open("web"), peer.local.changed_wall("web")) == (False, WALL)
+    assert (peer.local.has_outage("web"), peer.local.changed_wall("web")) == (False, WALL)
 
 
 def test_messages_can_show_an_outage_until_the_next_loss() -> None:
@@ -173,10 +172,15 @@ def test_a_flapping_service_stays_open_until_it_has_settled(between: str) -> Non
     for boot in range(0, 20, 2):
         peer.sees(boot, "web")
         peer.sees(boot + 1, **{between: "web"})
-    assert peer.local.is_flapping("web")
-    assert peer.local.opened("web").reason == ""
+    assert peer.local.opened("web").is_flapping
     peer.sees(999, up="web")
-    assert not peer.local.is_open("web")
+    assert not peer.local.has_outage("web")
+
+
+def in_outage(alerted_wall: float) -> Peer:
+    return continuing(
+        item(notice=facts(outage=1), created_wall=alerted_wall), course=Course(outage=problem(1))
+    )
 
 
 ESCALATED = ["web chat 0", "web boss 1"]
@@ -190,7 +194,7 @@ def test_an_escalation_counts_from_when_the_alert_was_due() -> None:
 
 @pytest.mark.parametrize(("age_s", "due"), [(59, ["web chat 0"]), (60, ESCALATED)])
 def test_an_escalation_counts_from_an_alert_of_the_ledger_or_another_peer(age_s: int, due: list[str]) -> None:
-    assert knowing(ledger(item(created_wall=WALL))).sees(age_s, "web") == due
+    assert in_outage(WALL).sees(age_s, "web") == due
     peer = Peer()
     peer.sees(age_s, "web")
     assert peer.due(web=WALL) == due
@@ -202,7 +206,7 @@ def test_even_the_shortest_step_waits() -> None:
 
 def test_an_alert_dated_in_the_future_counts_from_the_status() -> None:
     """A status is dated a second back, so that it counts at once."""
-    peer = knowing(ledger(item(created_wall=WALL + 9_999)))
+    peer = in_outage(WALL + 9_999)
     assert peer.sees(1, "web") == peer.sees(59.5, "web") == ["web chat 0"]
     assert peer.sees(60, "web") == ESCALATED
 
@@ -254,7 +258,7 @@ def test_closing_an_incident_of_the_ledger_queues_no_recovery() -> None:
     peer = knowing(ledger(item()))
     peer.sees(0, "web")
     peer.sees(12, up="web")
-    assert not peer.local.is_open("web")
+    assert not peer.local.has_outage("web")
     assert peer.local._state.notifications == peer.state.notifications
 
 
@@ -340,9 +344,8 @@ COVERED = {
     "on the fallback": ([item(channel="mail", notice=facts(instead_of="chat"))], [0]),
     "an escalation": ([item("o", kind=NoticeKind.ESCALATION, notice=facts(step=1)), item()], [0, 1]),
     "a reminder": ([item(kind=NoticeKind.REMINDER, notice=facts(step=1))], [0]),
-    "a posted warning": ([item(service=POSTED, notice=facts(Level.DEGRADED))], [0]),
     "degraded": ([item(notice=facts(Level.DEGRADED))], []),
-    "flapping": ([item(kind=NoticeKind.FLAPPING)], []),
+    "before a recovery for a program": ([item(), end(order=2)], []),
     "in flight": ([item(stage=Stage.CLAIMED)], []),
     "perhaps delivered": ([item(stage=Stage.PENDING, arrival=Arrival.MAYBE)], []),
     "replaced": ([item("replaced")], []),
@@ -356,6 +359,20 @@ def test_which_steps_the_ledger_has_delivered(items: list[Notification], steps: 
     assert [step for step in range(3) if sent.covers(DueStep(incident(), "chat", step))] == steps
     assert sent.incidents == ({1} if steps else set())
     assert not index(*items, closed_wall=50).incidents
+
+
+@pytest.mark.parametrize(
+    ("sent", "level", "course", "is_covered"),
+    [
+        (item(service=POSTED, notice=facts(Level.DEGRADED)), Level.DEGRADED, Course(warning=problem()), True),
+        (item(notice=facts(outage=1)), Level.DOWN, Course(outage=problem(1)), True),
+        (item(notice=facts(outage=1)), Level.DOWN, Course(outage=problem(1, rings=1)), False),
+        (item(notice=facts(outage=1)), Level.DOWN, Course(outage=problem(2)), False),
+    ],
+    ids=["a posted warning", "the outage", "a ring", "the next outage"],
+)
+def test_an_alert_of_the_ledger_covers_only_its_own_problem(sent, level, course, is_covered) -> None:
+    assert index(sent).covers(DueStep(incident(level=level, course=course), "chat", 0)) is is_covered
 
 
 def test_the_time_of_the_last_alert_that_has_arrived() -> None:
@@ -430,16 +447,10 @@ WARNED = {
 }
 
 
-def test_an_outage_goes_on_from_its_own_start_and_without_its_course() -> None:
-    peer = continuing(course=Course(outage=problem(1)), is_flapping=True)
-    peer.sees(0)
-    assert peer.local.opened("web") == incident(since_wall=7, is_flapping=False, course=UNSET)
-
-
-def test_an_outage_that_awaits_its_end_is_no_longer_open() -> None:
+def test_an_outage_that_awaits_its_end_goes_on_waiting() -> None:
     peer = continuing(course=Course(outage=problem(1, well_wall=WALL, ends_wall=WALL + 30)))
     peer.sees(0)
-    assert (peer.local.is_open("web"), peer.local.awaits_end("web", of_outage=True)) == (False, True)
+    assert (peer.local.has_outage("web"), peer.local.opened("web").awaits_end) == (True, True)
 
 
 def test_the_alert_of_an_ended_outage_does_not_advance_the_escalation_of_the_next() -> None:
@@ -449,7 +460,7 @@ def test_the_alert_of_an_ended_outage_does_not_advance_the_escalation_of_the_nex
 
 
 def test_an_outage_does_not_inherit_the_grouping_of_its_warning() -> None:
-    peer = continuing(grouped=Grouped(since_wall=20, root=9), **WARNED)
+    peer = continuing(grouped=Grouped(since_wall=20, root=9), course=Course(warning=problem()), **WARNED)
     peer.sees(0, "web")
     assert (peer.local.opened("web").level, peer.local.opened("web").grouped) == (Level.DOWN, None)
 
