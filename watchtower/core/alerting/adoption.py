@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import pairwise
+
 from msgspec.structs import replace
 
 from watchtower.core.alerting import flapping
 from watchtower.core.alerting.context import Context, notifications_of, severity
 from watchtower.core.alerting.problems import cause_of
 from watchtower.core.history.downtime import down_periods
-from watchtower.core.ledger import incidents, outbox
+from watchtower.core.ledger import incidents, outbox, timeline
+from watchtower.core.meanings import StepKind
 from watchtower.core.model import (
     DOWN_FOR_SOME,
     Course,
@@ -17,8 +21,10 @@ from watchtower.core.model import (
     NoticeKind,
     Opinion,
     Problem,
+    Step,
     StoredFlapping,
 )
+from watchtower.core.records.certificates import is_certificate
 
 
 def is_due(incident: Incident) -> bool:
@@ -34,6 +40,33 @@ def course_of(context: Context, incident: Incident) -> Course:
         return _from_timeline(context, incident)
     outage, warning = (one and _converted(context, incident, one) for one in (course.outage, course.warning))
     return replace(course, outage=outage, warning=warning)
+
+
+def acknowledgement_end(incident: Incident) -> Step | None:
+    """The withdrawal or the change that has ended its latest acknowledgement, by its timeline.
+
+    A full timeline is assumed to have lost the line of one. If it has not, that costs a needless page.
+    """
+    if incident.ack is not None:
+        return None
+    places, steps = timeline.action_places(incident), incident.timeline
+    if not places:
+        return _first_change(steps) if len(steps) >= incidents.TIMELINE_KEPT else None
+    steps = steps[places[-1] :]
+    if steps[0].kind is StepKind.WITHDRAWN:
+        return steps[0]
+    # The timeline does not mark the change from a finding to none.
+    return _first_change(steps) or next(iter(steps[1:]), None)
+
+
+def _first_change(steps: Sequence[Step]) -> Step | None:
+    """The first step of a kind that ends an acknowledgement."""
+    for before, step in pairwise(steps):
+        is_other_finding = bool(step.finding) and step.level is before.level
+        is_worse = incidents.move(before.level, step.level) is incidents.Move.WORSENED
+        if is_other_finding or is_worse or step.kind is StepKind.SEEN_UP_ALONE:
+            return step
+    return None
 
 
 def _converted(context: Context, incident: Incident, problem: Problem) -> Problem:
@@ -96,7 +129,7 @@ def _warning(context: Context, incident: Incident) -> Problem:
     level = Level.PARTIAL if mild and Level.DEGRADED not in mild else Level.DEGRADED
     turns = context.state.service(subject).turns
     turned_wall = turns[-1] if incident.is_flapping and turns else incident.since_wall
-    has_own_severity = "/" in subject and subject not in settings.services and not incident.worst
+    has_own_severity = incident.alert or is_certificate(subject)
     return Problem(
         level=level,
         severity=incident.severity if has_own_severity else severity(subject, level, settings),

@@ -31,7 +31,7 @@ from watchtower.core.alerting.context import (
 from watchtower.core.alerting.next_message import next_messages
 from watchtower.core.alerting.shown import by_channel
 from watchtower.core.commands import Close, Command, Draft, Open, OutageEnd, Shift
-from watchtower.core.ledger import incidents, outbox, timeline
+from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.meanings import CLOSE_REASONS, CloseCause, Meaning, PeerTrouble
 from watchtower.core.model import (
@@ -190,7 +190,7 @@ def _adoption(context: Context, incident: Incident) -> Shift:
         _shift_to(context, incident, content),
         is_flapping=problem is not None and problem.is_flapping,
         course=course,
-        ack_end=timeline.possible_end_of_acknowledgement(incident) or UNSET,
+        ack_end=adoption.acknowledgement_end(incident) or UNSET,
     )
 
 

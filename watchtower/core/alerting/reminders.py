@@ -15,7 +15,7 @@ from watchtower.core.alerting import active_hours, escalation, groups, pagers, r
 from watchtower.core.alerting.context import Context, number_of, of_problem
 from watchtower.core.alerting.escalation import FollowUp
 from watchtower.core.alerting.routing import Recipient
-from watchtower.core.ledger import incidents, outbox, timeline
+from watchtower.core.ledger import incidents, outbox
 from watchtower.core.ledger.groups import flushed_wall
 from watchtower.core.model import Incident, NoticeKind, Notification, zero_if_future
 from watchtower.core.schema.routes import Route
@@ -194,8 +194,8 @@ def pages_again(
     context: Context, incident: Incident, items: list[Notification]
 ) -> Iterator[tuple[str, FollowUp]]:
     """Remind at once where an acknowledgement that has now ended had stopped an on-call service."""
-    end = timeline.possible_end_of_acknowledgement(incident)
-    if end is None:
+    end = incident.ack_end
+    if not end:
         return
     informed = {
         channel

@@ -15,7 +15,15 @@ from watchtower.core.alerting.escalation import FollowUp
 from watchtower.core.alerting.shown import Shown
 from watchtower.core.alerting.still_failing import no_longer_fails
 from watchtower.core.ledger import incidents, outbox
-from watchtower.core.model import CLOCKS_DIFFER_S, Incident, Level, Notification, Verdict, finding_of
+from watchtower.core.model import (
+    CLOCKS_DIFFER_S,
+    Incident,
+    Level,
+    NoticeKind,
+    Notification,
+    Verdict,
+    finding_of,
+)
 from watchtower.core.settings import CHANNEL_PREFIX, CLUSTER_SUBJECT
 
 ALTERNATING_PROBES: Final = 20

@@ -381,7 +381,7 @@ def _acknowledged_wall(incident: Incident) -> float:
     """When it was last acknowledged, or 0.0."""
     if incident.ack:
         return incident.ack.at_wall
-    end = timeline.end_of_acknowledgement(incident)
+    end = incident.ack_end
     return (timeline.acknowledged_walls(incident) or [end.at_wall])[-1] if end else 0.0
 
 
@@ -406,7 +406,7 @@ def replies_below(
             key = (about, channel, ack.at_wall, ack.by, ack.note)
             by_action.setdefault((key, acknowledged(ack)), []).append(incident)
             continue
-        end = timeline.end_of_acknowledgement(incident)
+        end = incident.ack_end or None
         by = timeline.withdrawn_by(end) if end else ""
         if end and by:
             key = (incident.number, channel, end.at_wall, by)

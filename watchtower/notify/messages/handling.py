@@ -122,7 +122,7 @@ def _acknowledgements(incidents: Sequence[Incident], timezone: str) -> Iterator[
 
 
 def _end_of_acknowledgement(incident: Incident) -> str:
-    end = timeline.end_of_acknowledgement(incident)
+    end = incident.ack_end or None
     if end is None:
         return ""
     if by := timeline.withdrawn_by(end):

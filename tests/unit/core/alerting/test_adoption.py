@@ -9,7 +9,7 @@ from support.core.builders import WALL
 from support.core.checked_passes import CheckedAgenda
 from support.core.day import FILE, PAGED_WARNINGS, VOTES, Day
 
-from watchtower.core.ledger import outbox
+from watchtower.core.ledger import incidents, outbox
 from watchtower.core.model import Level, Muted, MuteReason, NoticeKind, Severity, StoredFlapping
 
 END = ["pager closes", "resolved"]
@@ -19,12 +19,12 @@ def without_course(day: Day, **fields) -> Day:
     """The ledger as the releases before 0.13.0 stored it, and as 0.20.0 stored alerts from Prometheus."""
     state = day.book.state
     unset = dict.fromkeys(("course", "ack_end", "warning_ack"), UNSET)
-    incidents = {number: replace(one, **unset, **fields) for number, one in state.incidents.items()}
+    known = {number: replace(one, **unset, **fields) for number, one in state.incidents.items()}
     items = {
         key: replace(item, notice=replace(item.notice, outage=UNSET, problem=UNSET))
         for key, item in state.notifications.items()
     }
-    day.book.state = replace(state, incidents=incidents, notifications=items)
+    day.book.state = replace(state, incidents=known, notifications=items)
     day.agenda = CheckedAgenda()  # that of the new alerter
     return day
 
@@ -61,6 +61,21 @@ def test_an_outage_keeps_its_acknowledgement_over_a_short_pause() -> None:
     day.acknowledge("shop")
     assert day.be("slow", 5) + day.be("down", 5) == ["flapping"]
     assert day.incident("shop").ack is not None
+
+
+@pytest.mark.parametrize("later_lines", [0, incidents.TIMELINE_KEPT - 2], ids=["whole", "cut off"])
+def test_the_timeline_shows_that_a_worsening_has_ended_an_acknowledgement(later_lines: int) -> None:
+    """A page that was acknowledged for watchtower would otherwise be used again, and wake nobody."""
+    day = Day()
+    day.be("cert", 5)
+    day.acknowledge("shop")
+    day.be("down", 5)
+    incident = day.incident("shop")
+    worsening = incident.ack_end
+    for _ in range(later_lines):
+        incident = incidents.noted(incident, WALL + day.now_s, "another reason")
+    without_course(day, timeline=incident.timeline).be("down", 2)
+    assert day.incident("shop").ack_end == worsening
 
 
 def flapping_by_count(status: str) -> Day:
@@ -115,8 +130,11 @@ def test_a_relapse_rings_unless_it_has_rung_before_the_upgrade(stored: StoredFla
     outage = replace(
         incident.problem, wait_s=0.0, has_relapsed=False, stored_flapping=stored, stored_gap_s=9.0
     )
-    incidents = {incident.number: replace(incident, course=replace(incident.course, outage=outage))}
-    day.book.state, day.agenda = replace(state, incidents=state.incidents | incidents), CheckedAgenda()
+    stored_by_release = {incident.number: replace(incident, course=replace(incident.course, outage=outage))}
+    day.book.state, day.agenda = (
+        replace(state, incidents=state.incidents | stored_by_release),
+        CheckedAgenda(),
+    )
     assert day.be("down", 150) == news
     assert day.incident("shop").problem.stored_flapping is None
     assert "resolved" in day.be("up", 305)

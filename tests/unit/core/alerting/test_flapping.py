@@ -153,15 +153,15 @@ def test_a_death_rings_although_only_one_peer_can_still_judge_it() -> None:
     day = flapping("up")
     day.acknowledge("shop")
     day.be("down", 30)
-    day.votes_of = dict.fromkeys("bc", {"shop": Vote(opinion=Opinion.UNKNOWN)})
+    day.votes_of = {peer: {"shop": Vote(opinion=Opinion.UNKNOWN)} for peer in "bc"}
     assert "settled" in [message.kind for message in day.until(day.now_s + 100).messages("pager")]
 
 
 @pytest.mark.slow
 def test_a_relapse_under_a_silence_rings_once_it_has_lasted_after_that() -> None:
     day = flapping("up")
-    day.silence(200)
-    assert day.be("down", 195) == []
+    day.silence(150)
+    assert day.be("down", 145) == []
     assert day.be("down", 120) == ["flapping"]
     assert day.be("down", 10) == RINGS
     assert day.be("down", 290) == []

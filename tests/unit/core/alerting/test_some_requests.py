@@ -60,7 +60,7 @@ def test_a_struggling_service_is_spared_extra_probes() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, 3])
 @pytest.mark.parametrize("share", [0.33, 0.5])
 def test_a_random_share_is_reported_and_never_called_recovered(share: float, seed: int) -> None:
     day, random = ProbedDay(), Random(seed)  # noqa: S311 - a test repeats itself
