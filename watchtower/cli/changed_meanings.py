@@ -23,7 +23,7 @@ from watchtower.core.rules.reachability import must_be_unreachable
 from watchtower.core.rules.response_status import is_left_to_conditions
 from watchtower.core.schema.chaos import BuiltIn
 from watchtower.core.schema.routes import Inhibition
-from watchtower.core.settings import Service, Settings
+from watchtower.core.settings import Flap, Service, Settings
 from watchtower.outbound.proxies import is_loopback
 from watchtower.probes.kinds.mail import MailTarget
 from watchtower.probes.kinds.mqtt import ANY_MESSAGE, MqttTarget, accepts_retained
@@ -94,6 +94,12 @@ def _steps(settings: Settings) -> Iterator[ChangedMeaning]:
         "One that the server offers by STARTTLS gets a warning before it expires. To ignore it, write "
         "`starttls: false`.",
         services(_ignored_starttls),
+    )
+    flap = settings.alerting.flap
+    yield ChangedMeaning(
+        "Flapping",
+        "Its numbers have no effect, apart from `high: 100%`, which turns the rule off. Delete the key.",
+        ["alerting.flap"] if flap.is_on and flap != Flap() else [],
     )
     has_pager = any(one.traits.wakes_on_call for one in settings.channels.values())
     yield ChangedMeaning(

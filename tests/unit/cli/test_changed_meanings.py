@@ -70,6 +70,12 @@ def service(keys: str) -> str:
             PAGER + service("url: 'https://h'"),
             PAGER + service("url: 'https://h', certificate_warning: false"),
         ),
+        (
+            "Flapping",
+            "alerting.flap",
+            OPEN + "alerting: {flap: {high: 30%}}",
+            OPEN + "alerting: {flap: {high: 100%}}",
+        ),
         ("Experiments", "chaos.off", OPEN + CHAOS % "", OPEN + CHAOS % ", environment: staging"),
         (
             "Inhibitions",
