@@ -13,6 +13,7 @@ from watchtower.core.ledger.incidents import TIMELINE_KEPT
 from watchtower.core.ledger.pagers import group_page
 from watchtower.core.model import (
     Acknowledgement,
+    Course,
     Instant,
     Level,
     Muted,
@@ -84,7 +85,9 @@ def acknowledge(book: Book, incident: int = 1, note: str = "on it", at_s: float 
 
 
 def withdraw(book: Book, incident: int = 1) -> None:
-    """By somebody else."""
+    """By somebody else. Only an incident with a course records that, and the alerter gives each one."""
+    known = book.state.incidents
+    book.state = replace(book.state, incidents=known | {incident: replace(known[incident], course=Course())})
     book.must("c", c.Acknowledge(incident=incident, ack=None, by="Joe", at_wall=WALL + 60))
 
 

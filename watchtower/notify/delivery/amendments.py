@@ -406,7 +406,7 @@ def replies_below(
             key = (about, channel, ack.at_wall, ack.by, ack.note)
             by_action.setdefault((key, acknowledged(ack)), []).append(incident)
             continue
-        end = incident.ack_end or None
+        end = incident.ack_end
         by = timeline.withdrawn_by(end) if end else ""
         if end and by:
             key = (incident.number, channel, end.at_wall, by)

@@ -122,8 +122,8 @@ def _acknowledgements(incidents: Sequence[Incident], timezone: str) -> Iterator[
 
 
 def _end_of_acknowledgement(incident: Incident) -> str:
-    end = incident.ack_end or None
-    if end is None:
+    end = incident.ack_end
+    if not end:
         return ""
     if by := timeline.withdrawn_by(end):
         return f"no longer acknowledged: withdrawn by {by}"
