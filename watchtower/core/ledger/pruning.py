@@ -27,7 +27,13 @@ from watchtower.core.model import (
     State,
 )
 from watchtower.core.tables import Table
-from watchtower.core.versions import LAZY_PRUNING_SINCE, PAGE_OPENERS_SINCE, RARE_PRUNING_SINCE, STORMS_SINCE
+from watchtower.core.versions import (
+    EACH_FAILURE_SINCE,
+    LAZY_PRUNING_SINCE,
+    PAGE_OPENERS_SINCE,
+    RARE_PRUNING_SINCE,
+    STORMS_SINCE,
+)
 
 FINISHED_KEPT: Final = 300
 CLOSED_KEPT: Final = 200
@@ -108,7 +114,8 @@ def _is_obsolete(state: State, item: Notification, notified: dict[tuple[About, s
         pages = notified.get((item.about, item.notice.instead_of or item.channel), ())
         is_needed = bool(pages) if item.notice.instead_of else outbox.extra_page_of(state, item) in pages
         # While the problem is open, the alert before a program's recovery is still to be sent.
-        return item.attempt == 0 and not (is_needed or outbox.is_problem_open(state, item))
+        is_needed |= state.gate >= EACH_FAILURE_SINCE and outbox.is_problem_open(state, item)
+        return item.attempt == 0 and not is_needed
     return not outbox.is_problem_open(state, item) or bool(item.is_retracted)
 
 
@@ -130,7 +137,9 @@ def _pruned(state: State) -> State:
     # The latest limit notice of each channel prevents a second one in the same hour.
     ceilings = {item.channel: item.id for item in general if item.kind is NoticeKind.CEILING}
     drop = {item.id for item in finished[:old] if item.incident not in kept} - set(ceilings.values())
-    drop |= _of_old_outages(state, finished[:old], finished[old:]) | _of_old_relapses(state, finished[:old])
+    drop |= _of_old_outages(state, finished[:old], finished[old:])
+    if state.gate >= EACH_FAILURE_SINCE:
+        drop |= _of_old_relapses(state, finished[:old])
     # A digest is kept as long as any of its members.
     drop -= {item.digest for item in state.notifications.values() if item.id not in drop}
     if state.gate >= STORMS_SINCE:  # so is a summary, or its members would be summarized again
