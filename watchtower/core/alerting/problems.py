@@ -287,9 +287,8 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
 
 def _has_relapsed_unseen(context: Context, incident: Incident, problem: Problem, status: Status) -> bool:
     """True if the votes show a later failure than the ledger, which could not record the recovery."""
-    is_back = context.own_votes is None and context.now.boot - context.view.resumed_boot < JUST_BACK_S
     is_later = status.since_wall > problem.failed_wall + interval_s(incident.service, context.settings)
-    return is_back and is_later and problem.is_flapping and not problem.well_wall
+    return is_later and problem.is_flapping and not problem.well_wall and _is_just_back(context)
 
 
 def _alerts(context: Context, incident: Incident, problem: Problem) -> list[Notification]:
@@ -359,7 +358,19 @@ def _well_wall(context: Context, incident: Incident, status: Status) -> float:
     is_of_some = incident.level is Level.PARTIAL and SOME_REQUESTS_FAIL in course.failing_conditions
     if is_of_some and not course.outage and course.warning and failed_wall > course.warning.failed_wall:
         return min(failed_wall, context.now.wall)
-    return context.now.wall
+    problem, service = incident.problem, probed(incident.service, context.settings)
+    if not (problem and problem.is_flapping and service and _is_just_back(context)):
+        return context.now.wall
+    # The wait has run without a majority too.
+    votes = (
+        placement.vote(context.state, peer, service) for peer in placement.voters(context.state, service)
+    )
+    up_walls = (vote.since_wall for vote in votes if vote.opinion is Opinion.UP)
+    return min([context.now.wall, *(wall for wall in up_walls if wall > problem.failed_wall)])
+
+
+def _is_just_back(context: Context) -> bool:
+    return context.own_votes is None and context.now.boot - context.view.resumed_boot < JUST_BACK_S
 
 
 def _with_failed_probes(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:

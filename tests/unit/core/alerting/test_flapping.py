@@ -140,6 +140,16 @@ def test_a_death_rings_although_the_ledger_has_missed_the_repair_before_it() -> 
     assert day.be("down", 125) == RINGS
 
 
+def test_the_wait_counts_from_a_recovery_that_the_ledger_has_missed() -> None:
+    day = flapping("up")
+    day.be("down", 20)
+    day.votes_of = {"a": {"shop": Vote(opinion=Opinion.UP, since_wall=WALL + day.now_s)}}
+    day.now_s += 280
+    day.view = replace(day.view, resumed_boot=day.now_s)
+    assert day.be("up", 15) == []
+    assert day.be("up", 10) == end("up")
+
+
 @pytest.mark.slow
 def test_a_death_rings_after_an_acknowledgement_by_a_clock_that_is_ahead() -> None:
     day = flapping("up")
