@@ -170,6 +170,8 @@ def test_one_alert_names_the_cause(site: Site, round_: int, measured: Callable[[
         measured(
             f"round {round_}, {fault.__name__}: paged after {took_s:.1f} s, closed after {closed_s:.1f} s"
         )
+        if number == 1:
+            time.sleep(3 * TURN_S)  # an outage within an interval of this repair would be flapping already
 
 
 @pytest.mark.full

@@ -60,7 +60,7 @@ def _world(text: str, services: int = 9) -> World:
     [
         ("mail info, search ack, images silenced, redis maintenance", "mail search images redis"),
         ("alert/Disk/1, peer/c warning, mail info, drill/chat", "alert/Disk/1 peer/c mail drill/chat"),
-        ("mail flapping, search ack, alert/Watchdog/1 unrouted", "mail search alert/Watchdog/1"),
+        ("mail held, search ack, alert/Watchdog/1 unrouted", "mail search alert/Watchdog/1"),
         ("shop, redis info, mail warning", "redis+shop mail"),
         ("redis ack, shop suppressed:1, mail info", "mail redis+shop"),
         ("redis ack, shop suppressed:1, login", "login redis+shop"),
