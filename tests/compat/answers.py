@@ -241,6 +241,9 @@ def _cause_single_messages(shop: Shop) -> None:
     def wait_until_sent(line: str, count: int = 1) -> None:
         wait_for(lambda: shop.notified().count(line) >= count, 60, line)
 
+    def probes_of_search() -> int:
+        return sum(request.path == "/search" for request in shop.site.received)
+
     failing = ("checkout", "payments", "reports")
     shop.fails(*failing, "search")
     wait_until_sent("chat: search DOWN")
@@ -250,6 +253,10 @@ def _cause_single_messages(shop: Shop) -> None:
         alert = {"labels": {"alertname": "QueueLong"}, "annotations": {"summary": "The queue is long"}}
         shop.act("a", "/api/v2/alerts", [alert])
         wait_until_sent("chat: alert/QueueLong FIRING")
+    for by_turns in ((*failing, "search"), failing) * 2:  # so that the evidence counts the failed probes
+        shop.fails(*by_turns)
+        before = probes_of_search()
+        wait_for(lambda before=before: probes_of_search() > before, 60, "a probe of search")
     shop.fails(*failing, "search")
     wait_until_sent("chat: search DOWN", 2)
 

@@ -39,6 +39,7 @@ def test_a_standing_warning_does_not_take_the_place_of_the_confirmation() -> Non
     assert sorted(one.channel for one in history.deliveries if "This confirms" in one.text) == [
         "chat",
         "pager",
+        "webhook",
     ]
 
 

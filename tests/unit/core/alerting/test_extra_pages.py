@@ -384,4 +384,4 @@ def test_a_shared_page_is_acknowledged_with_its_last_open_member(grouped: str) -
     assert it.woken(8 + TOGETHER_MAX_S, degraded=NAMES[1:]) == ["web warning"]
     it.woken(8 + TOGETHER_MAX_S, degraded=NAMES)
     assert it.messages("web")[-1].thread not in it.acknowledged
-    it.recover(130)  # s1 has returned at once, and is flapping
+    it.recover(310)  # s1 has returned at once, and is flapping
