@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from simulation.history import History
 from simulation.receivers import Delivery, Pager, claim_of, read
 from simulation.rules import clock
+from simulation.rules.relapses import CARRIED_OVER_S
 
 BEFORE_S: Final = clock.WAIT_MAX_S + clock.MEMORY_INTERVALS * clock.UNPROBED_INTERVAL_S + 120
 """A failure may double the wait of the next for this long. A history is probed every 30 s."""
@@ -65,7 +66,9 @@ def excerpts(played: History) -> Iterator[Excerpt]:
         history = _without_events(played, start, end)
         history.truth = [(0.0, service, conditions.get(service, "well")) for service in sorted(services)]
         history.truth += [(at - start, service, condition) for at, service, condition in within if at >= 0]
-        history.deliveries = [replace(one, at=1.0, posted_at=1.0) for one in shown.about(services)]
+        history.deliveries = [
+            replace(one, at=CARRIED_OVER_S, posted_at=CARRIED_OVER_S) for one in shown.about(services)
+        ]
         history.deliveries += [
             replace(one, at=one.at - start, posted_at=one.posted_at - start) for one in deliveries
         ]

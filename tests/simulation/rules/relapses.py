@@ -24,6 +24,8 @@ from simulation.rules.facts import Facts, Seconds, periods
 from simulation.rules.safety import SAMPLED_S, Breach, moment, was_watched, when
 from simulation.targets import OUTAGES
 
+CARRIED_OVER_S: Final = 1.0
+"""An excerpt of a history dates all earlier messages at this second."""
 REPORTED_INTERVALS: Final = {"every-third": 10, "alternates": 20, "half": 20, "third": 30}
 """By then such failing requests are reported. The manual has "about eight" and "usually under twenty"."""
 RARELY: Final = "twentieth"
@@ -181,6 +183,9 @@ def _shortest_waits(facts: Facts, name: str, channel: str) -> Iterator[tuple[Tol
     wait_s = 0.0
     for problem in _problems(facts, name, channel):
         first, end = problem.alerts[0], earlier[-1].end if earlier else None
+        if first.at <= CARRIED_OVER_S:  # its true time is unknown, and with that its wait
+            yield problem, 0.0
+            continue
         is_outage = claim_of(first, name) is Claim.OUTAGE
         if not (is_outage and end and earlier[-1].is_recovered and _is_undisturbed(facts, end, first)):
             earlier, wait_s = [], 0.0
