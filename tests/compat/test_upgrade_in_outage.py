@@ -137,13 +137,16 @@ def test_an_upgrade_during_a_flapping_outage(shop: Shop) -> None:
     with shop.flapping("shop"):
         shop.wait_told("shop", "flapping")
         wait_for(lambda: "FLAPPING" in "".join(shop.pager.open_pages()), 60, "the page about the flapping")
-        before, rings = shop.told("shop"), shop.pager.rings()
-        shop.upgrade()
-        for level in ("down", "up", "down"):
-            wait_for(lambda level=level: shop.cluster.verdict("a", "shop") == level, 60, f"shop is {level}")
+        shop.cluster.stop(timeout_s=60)
+    site, before, rings = shop.sites["shop"], shop.told("shop"), shop.pager.rings()
+    site.status = 500
+    shop.upgrade()
+    shop.cluster.wait_verdict("shop", "down")
+    for status, kind in ((200, "resolved"), (500, "firing"), (200, "resolved")):
         assert shop.paged() == ["shop"]
+        site.status = status
+        shop.wait_told("shop", kind)
 
-    shop.wait_told("shop", "resolved")
     wait_for(lambda: not shop.pager.open_pages(), 60, "no page is open")
     shop.cluster.pass_checkpoint()
     since = shop.told("shop")[len(before) :]

@@ -59,6 +59,11 @@ class Context(Struct, frozen=True):
     turn: int | None = None
     memo: dict[object, Any] = field(default_factory=dict)
 
+    @property
+    def resumed_wall(self) -> float:
+        """When reports resumed after a loss of the majority or a restart."""
+        return self.now.wall - (self.now.boot - self.view.resumed_boot)
+
     def enqueue(self, incident: int, draft: Draft) -> Enqueue:
         """The command that queues `draft`."""
         epoch, rev = self.state.lease.epoch, self.state.policy_rev

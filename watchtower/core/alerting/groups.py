@@ -231,7 +231,7 @@ def _is_from_loss(context: Context, item: Notification, route: Route) -> bool:
     One peer may have sent the alert then, and would send its recovery too.
     """
     incident = context.state.incidents.get(item.incident)
-    resumed_wall = context.now.wall - (context.now.boot - context.view.resumed_boot)
+    resumed_wall = context.resumed_wall
     if incident is None or not incident.alert or abs(incident.opened_wall - resumed_wall) > KEPT_WRITTEN_S:
         return False
     # If all peers have just started, the alert is merely old, and its inhibitor may be posted next.

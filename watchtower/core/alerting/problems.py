@@ -286,9 +286,10 @@ def _failing(context: Context, incident: Incident, problem: Problem, status: Sta
 
 
 def _has_relapsed_unseen(context: Context, incident: Incident, problem: Problem, status: Status) -> bool:
-    """True if the votes show a later failure than the ledger, which could not record the recovery."""
+    """True if the votes show a later failure than the ledger, which had no majority for the recovery."""
     is_later = status.since_wall > problem.failed_wall + interval_s(incident.service, context.settings)
-    return is_later and problem.is_flapping and not problem.well_wall and _is_just_back(context)
+    is_from_before = problem.failed_wall < context.resumed_wall and not problem.well_wall
+    return is_later and is_from_before and problem.is_flapping and _is_just_back(context)
 
 
 def _alerts(context: Context, incident: Incident, problem: Problem) -> list[Notification]:
@@ -370,7 +371,7 @@ def _well_wall(context: Context, incident: Incident, status: Status) -> float:
 
 
 def _is_just_back(context: Context) -> bool:
-    return context.own_votes is None and context.now.boot - context.view.resumed_boot < JUST_BACK_S
+    return context.own_votes is None and context.now.wall - context.resumed_wall < JUST_BACK_S
 
 
 def _with_failed_probes(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:

@@ -374,6 +374,15 @@ def test_a_program_gets_its_recovery_under_a_silence_and_no_alert() -> None:
     assert kinds(day) == ["firing", "resolved"] * 3
 
 
+def test_a_recovery_too_brief_to_count_is_no_relapse_just_after_a_restart() -> None:
+    day = flapping("up", with_hook())
+    day.view = replace(day.view, resumed_boot=day.now_s)
+    day.be("up", 5)
+    day.be("down", 40)
+    day.be("down", 10)  # the votes have a new start
+    assert kinds(day) == ["firing", "resolved"] * 2 + ["firing"]
+
+
 def test_a_program_that_wants_no_recoveries_still_gets_each_outage() -> None:
     day = flapping("up", with_hook('{url: "json://hook.test", resolved: false}'))
     day.be("down", 10)
