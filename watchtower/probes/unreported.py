@@ -67,7 +67,7 @@ class Unreported:
 
 
 def _is_hint(old: Vote | None, new: Vote, default: Opinion) -> bool:
-    if is_struggling(new):
+    if is_struggling(new.recent):
         return False
     if old is None:
         return new.opinion is default and (new.suspect or default is Opinion.UP)
@@ -82,7 +82,7 @@ def _significant_fields(vote: Vote | None) -> tuple[object, ...] | None:
     recent = vote.recent
     # A down vote says that its probes fail now.
     last_wall = recent.last_wall if recent and vote.opinion is not Opinion.DOWN else 0.0
-    pattern = bool(vote.failed_probes), is_struggling(vote), bool(recent and recent.is_ongoing), last_wall
+    pattern = bool(vote.failed_probes), is_struggling(recent), bool(recent and recent.is_ongoing), last_wall
     return vote.opinion, vote.kind, vote.suspect, vote.finding or answer, vote.conditions, pattern
 
 

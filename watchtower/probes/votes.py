@@ -47,7 +47,7 @@ from watchtower.core.rules.switching import is_switching
 from watchtower.core.settings import Service, Settings
 from watchtower.core.status import OwnVotes, Recheck, Trouble
 from watchtower.core.targets import PeerTarget
-from watchtower.core.verdicts.some_requests import SEPARATE_FAILURES
+from watchtower.core.verdicts.some_requests import is_struggling
 from watchtower.core.view import REPORT_EVERY_S
 from watchtower.probes.evaluation import LOGIN_FACT
 from watchtower.probes.health import NO_NETWORK, Health, Reach
@@ -704,7 +704,7 @@ class Vantage:
         if self._default is Opinion.UP and name not in self._exceptions:
             if (
                 track.saw_only_login
-                or (track.failed.recent and track.failed.recent.count >= SEPARATE_FAILURES)
+                or is_struggling(track.failed.recent)
                 or self._others.is_in_trouble(name)
                 or self._may_be_placed_otherwise(name)
             ):

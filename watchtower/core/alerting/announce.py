@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from watchtower.core.alerting import groups, holds, muting, pagers, routing, wanted
+from watchtower.core.alerting import flapping, groups, holds, muting, pagers, routing, wanted
 from watchtower.core.alerting.context import (
     Context,
     is_full,
@@ -139,8 +139,8 @@ def _for_program(
     context: Context, incident: Incident, channel: str, kind: NoticeKind, notice: Notice
 ) -> Notice:
     """To a program that gets each failure of an outage, each has its own start and length."""
-    outage = notice.problem if notice.outage and not notice.group else None
-    if not (outage and context.settings.traits(channel).follows_each_failure):
+    outage = notice.problem if notice.outage else None
+    if not (outage and flapping.gets_each_failure(channel, notice, context.settings)):
         return notice
     failure = replace(outage, since_wall=outage.failed_wall, well_s=0.0)
     notice = replace(notice, problem=failure, severity=outage.severity if kind.is_end else notice.severity)

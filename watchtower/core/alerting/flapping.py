@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from watchtower.core.ledger import timeline
-from watchtower.core.model import Incident, Problem, ProblemEnd, zero_if_future
+from watchtower.core.model import Incident, Notice, Problem, ProblemEnd, zero_if_future
 from watchtower.core.settings import Service, Settings
 from watchtower.core.targets import HeartbeatTarget, PeerTarget
 
@@ -63,6 +63,11 @@ def wait_s(subject: str, since_wall: float, earlier: Sequence[ProblemEnd], setti
     is_third = len(earlier) > 1 and since_wall - earlier[-2].since_wall <= within_s
     its_interval_s = interval_s(subject, settings)
     return first_wait_s(its_interval_s) if is_third or since_wall - last.at_wall <= its_interval_s else 0.0
+
+
+def gets_each_failure(channel: str, notice: Notice, settings: Settings) -> bool:
+    """True for a program that is told of each outage and each recovery, while people wait."""
+    return settings.traits(channel).follows_each_failure and not notice.group
 
 
 def rings_wall(incident: Incident, problem: Problem, settings: Settings, now_wall: float) -> float:

@@ -26,7 +26,7 @@ from watchtower.core.alerting.inhibition import Sources
 from watchtower.core.commands import Command, Sweep
 from watchtower.core.dependencies import causes
 from watchtower.core.dependencies.causes import Causes
-from watchtower.core.ledger import incidents, outbox, pagers, statuspage
+from watchtower.core.ledger import incidents, outbox, pagers, statuspage, timeline
 from watchtower.core.ledger.incidents import Move
 from watchtower.core.model import (
     DRILL_PREFIX,
@@ -59,7 +59,6 @@ AWAITED_S: Final = 30.0
 """For this long after a start, a service with an open incident counts as a cause even without a status."""
 REPROBED_MAX_S: Final = 60.0
 """The longest wait for the next probes of a service whose inhibition has ended."""
-_PLANNED: Final = (MuteReason.MAINTENANCE, MuteReason.SILENCED)
 """The mute reasons of a cause that pause the time limit of its dependents, whose own reason names them."""
 _SEVERITIES: Final = tuple(Severity)
 Key = tuple[tuple[str, ...], int]
@@ -429,7 +428,7 @@ def suppressed(context: Context, incident: Incident) -> Muted | None:
     root_names = roots(context, incident)
     if not root_names:  # whoever acknowledges a cause knows of it, even if it has no route
         return _by_acknowledgement(context, incident)
-    silenced = _by_planned_work(context, incident, _PLANNED, MuteReason.SUPPRESSED)
+    silenced = _by_planned_work(context, incident, timeline.PLANNED, MuteReason.SUPPRESSED)
     if silenced is not None:
         return silenced
     until_wall = limit_wall(context, incident)
@@ -546,7 +545,7 @@ def _root(context: Context, key: Key, announced: Incident | None) -> tuple[int, 
     text = f"caused by {root_text(root)}"
     if len(candidates) > 1:
         text += f" and {len(candidates) - 1} more"
-    if work := _planned_work(context, root.service, _PLANNED):
+    if work := _planned_work(context, root.service, timeline.PLANNED):
         text += f", which is muted: {work.text}"
     return root.number, text
 

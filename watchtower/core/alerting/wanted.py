@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from watchtower.core.alerting import active_hours, escalation, pagers, reminders, restored, routing
+from watchtower.core.alerting import active_hours, escalation, flapping, pagers, reminders, restored, routing
 from watchtower.core.alerting.context import Context, agreed_finding
 from watchtower.core.alerting.escalation import FollowUp
 from watchtower.core.alerting.shown import Shown
@@ -112,8 +112,8 @@ class Wanted:
 
     def follows_each_failure(self, alert: Notification) -> bool:
         """True if the channel, which shows `alert`, is a program that gets each outage and each recovery."""
-        is_own = alert.channel == self.channel and not alert.notice.group
-        return is_own and self._context.settings.traits(self.channel).follows_each_failure
+        is_own = alert.channel == self.channel
+        return is_own and flapping.gets_each_failure(self.channel, alert.notice, self._context.settings)
 
     def wants_recovery(self, alert: Notification) -> bool:
         """False if the file turns off the recovery of that alert."""

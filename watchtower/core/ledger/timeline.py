@@ -8,7 +8,8 @@ from typing import Final
 from watchtower.core.meanings import StepKind
 from watchtower.core.model import Incident, MuteReason, Notice, Step
 
-_PLANNED: Final = (MuteReason.SILENCED, MuteReason.MAINTENANCE)
+PLANNED: Final = (MuteReason.MAINTENANCE, MuteReason.SILENCED)
+"""The reasons to mute that people have set."""
 
 
 def acknowledged_walls(incident: Incident) -> list[float]:
@@ -47,12 +48,12 @@ def predates_end_of_acknowledgement(incident: Incident, notice: Notice) -> bool:
 def silenced_until_wall(incident: Incident) -> float:
     """When the latest silence or maintenance ceased to mute it; 0.0 if none has."""
     mutings = (step for step in incident.timeline if step.kind in (StepKind.MUTED, StepKind.UNMUTED))
-    ends = [step.at_wall for before, step in pairwise(mutings) if before.meaning.mute_reason in _PLANNED]
+    ends = [step.at_wall for before, step in pairwise(mutings) if before.meaning.mute_reason in PLANNED]
     return ends[-1] if ends else 0.0
 
 
 def was_silenced_since(incident: Incident, since_wall: float) -> bool:
     """True if a silence or maintenance has begun to mute it after that time."""
     return any(
-        step.at_wall > since_wall and step.meaning.mute_reason in _PLANNED for step in incident.timeline
+        step.at_wall > since_wall and step.meaning.mute_reason in PLANNED for step in incident.timeline
     )

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import UnsetType
+
 from watchtower.core.model import (
     SOME_REQUESTS_FAIL,
     UNANSWERED,
@@ -26,9 +28,9 @@ APART_S: Final = 2.0
 UNRELATED_S: Final = 60.0
 
 
-def is_struggling(vote: Vote) -> bool:
-    """True if the vote is one of those that it takes."""
-    return vote.recent.count >= SEPARATE_FAILURES if vote.recent else False
+def is_struggling(recent: RecentFailures | UnsetType | None) -> bool:
+    """True if a vote with these failures is one of those that it takes."""
+    return recent.count >= SEPARATE_FAILURES if recent else False
 
 
 def is_reported(incident: Incident | None) -> bool:
@@ -43,7 +45,7 @@ def failing(votes: Sequence[Vote], voter_count: int, *, was_reported: bool) -> l
     """The failures that still go on, if some requests fail by the votes; else none."""
     recent = _recent(votes)
     ongoing = [one for one in recent if one.is_ongoing]
-    agreeing = sum(one.count >= SEPARATE_FAILURES for one in recent)
+    agreeing = sum(map(is_struggling, recent))
     return ongoing if 2 * max(agreeing, len(ongoing) if was_reported else 0) > voter_count else []
 
 

@@ -14,6 +14,7 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
+from watchtower.core.alerting.flapping import gets_each_failure
 from watchtower.core.alerting.incidents import Ending
 from watchtower.core.dependencies.causes import AffectedServices
 from watchtower.core.dependencies.risk import Threat
@@ -320,7 +321,7 @@ def flapping_remark(alert: Notification, settings: Settings) -> str:
     problem = alert.notice.problem
     if not (problem and problem.is_flapping):
         return ""
-    if alert.outage_number and settings.traits(alert.channel).follows_each_failure and not alert.notice.group:
+    if alert.outage_number and gets_each_failure(alert.channel, alert.notice, settings):
         return "It keeps failing."
     wait = rounded_duration(problem.wait_s)
     return f"It keeps failing, so its end will be reported after {wait} without a failure."
