@@ -100,10 +100,12 @@ def _may_stay_open(history: History, replay: Replay, incident: Incident) -> bool
     """Whether the incident of a healthy peer can outlast the run."""
     grant, at = history.exemptions.grant, history.ended_at
     if incident.is_flapping:
-        outages = (
-            replay.span(one.number) for one in replay.opened.values() if one.service == incident.service
-        )
-        return grant(Exemption.FLAPPING, at, delays.waits(history, incident.service, outages))
+        opened = (one.number for one in replay.opened.values() if one.service == incident.service)
+        outages = sorted(map(replay.span, opened))
+        # Its probes have failed by turns, although no earlier stop was long enough for an incident.
+        starts = [span for span in _starts(history, incident.service) if span < outages[0]]
+        earlier = starts[-1:] if len(starts) >= clock.TURNS else []
+        return grant(Exemption.FLAPPING, at, delays.waits(history, incident.service, earlier + outages))
     if "clock" in incident.reason:
         return grant(Exemption.WRONG_CLOCK, at, history.wrong_clocks())
     # An incident that is degraded already keeps its reason when a crash loop follows.
@@ -118,6 +120,9 @@ def keeps_crashing(history: History, subject: str, reason: str, at: float) -> bo
 
 
 def _is_in_crash_loop(history: History, subject: str, at: float) -> bool:
-    starts = [(life.born, life.born) for life in history.processes.values() if f"peer/{life.peer}" == subject]
-    looping = starts[CRASH_LOOP_STARTS - 1 :]
+    looping = _starts(history, subject)[CRASH_LOOP_STARTS - 1 :]
     return history.exemptions.grant(Exemption.CRASH_LOOP, at, looping)
+
+
+def _starts(history: History, subject: str) -> list[tuple[float, float]]:
+    return [(life.born, life.born) for life in history.processes.values() if f"peer/{life.peer}" == subject]
