@@ -266,7 +266,10 @@ def _shift_course(context: Context, incident: Incident, status: problems.Status,
     # The timeline stays without the new line, which is how the reasons to mute recognize a worsening.
     shifted = replace(incidents.shifted(incident, shift, context.state.gate), timeline=incident.timeline)
     before = incident.course.warning if incident.course else None
-    if course.outage and course.warning and (before is None or before.additions < course.warning.additions):
+    # A program has taken the recovery for the end of the warning too.
+    is_back = incident.level is Level.UP and status.level is not Level.UP and not status.is_outage
+    warning = course.warning if course.outage else None
+    if warning and (before is None or before.additions < warning.additions or is_back):
         return replace(shift, drafts=_drafts_behind_outage(context, shifted, course))
     return replace(shift, drafts=_shift_drafts(context, incident, shifted, content))
 

@@ -72,18 +72,19 @@ class Message(Struct, frozen=True):
     follow_up: FollowUp | None = None
 
 
-def _awaits(kind: NoticeKind, alert: Notification, wanted: Wanted) -> bool:
-    """True for a program that has yet to get that end of an outage, for which people wait."""
-    return wanted.follows_each_failure(alert) and wanted.last_end is not kind and wanted.wants_recovery(alert)
+def _awaits_recovery(alert: Notification, wanted: Wanted) -> bool:
+    """True for a program that shows the outage. It gets the end at once, for which people wait."""
+    return bool(alert.outage_number) and wanted.follows_each_failure(alert) and wanted.wants_recovery(alert)
 
 
 def _has_recovered(alert: Notification, wanted: Wanted) -> bool:
-    return wanted.incident.level is Level.UP and _awaits(NoticeKind.RESOLVED, alert, wanted)
+    is_news = wanted.incident.level is Level.UP and wanted.last_end is not NoticeKind.RESOLVED
+    return is_news and _awaits_recovery(alert, wanted)
 
 
 def _has_outage_ended(alert: Notification, wanted: Wanted) -> bool:
-    is_warning = wanted.incident.level is not Level.UP
-    return is_warning and bool(alert.outage_number) and _awaits(NoticeKind.EASED, alert, wanted)
+    is_news = wanted.incident.level is not Level.UP and wanted.last_end is None
+    return is_news and _awaits_recovery(alert, wanted)
 
 
 def _fails_some_requests(alert: Notification, wanted: Wanted) -> bool:

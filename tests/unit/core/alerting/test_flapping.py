@@ -407,11 +407,25 @@ def test_a_program_hears_again_of_a_warning_that_returns_during_the_wait() -> No
     for status, for_s in (("down", 10), ("up", 10)):
         day.be(status, for_s)
     assert day.last("hook").kind == "resolved"
+    before = len(kinds(day))
     day.be("cert", 5)
-    assert day.last("hook").kind == "eased"
-    day.be("cert", 300)
     body = webhook_body(day.last("hook"))
     assert (body["kind"], body["incident"]["level"]) == ("firing", "degraded")
+    for status in ("up", "cert", "up"):
+        day.be(status, 10)
+    day.be("up", 300)
+    assert kinds(day)[before:] == ["firing", "resolved"]
+
+
+@pytest.mark.parametrize(("first", "ends"), [("up", ["resolved"]), ("slow", ["eased", "resolved"])])
+def test_a_warning_that_hovers_during_the_wait_repeats_no_end_to_a_program(first: str, ends: list) -> None:
+    day = flapping("up", with_hook())
+    day.be("down", 10)
+    before = len(kinds(day))
+    for status in (first, *("up", "slow") * 3):
+        day.be(status, 40)
+    day.be("up", 600)
+    assert kinds(day)[before:] == ends
 
 
 @pytest.mark.slow
