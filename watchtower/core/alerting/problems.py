@@ -343,6 +343,8 @@ def _well(context: Context, incident: Incident, problem: Problem, status: Status
         problem = replace(problem, well_wall=min(problem.well_wall, now_wall), probe_failed_wall=0.0)
     if not _was_alerted(context, incident, problem):
         return replace(problem, ends_wall=problem.well_wall)
+    if not context.settings.alerting.flap.is_on:
+        problem = replace(problem, wait_s=0.0, probe_failed_wall=0.0)
     if problem.level is not Level.DEGRADED:
         problem = _with_failed_probes(context, incident, problem, status)
     ends_wall = problem.well_wall + max(

@@ -219,6 +219,12 @@ def test_the_file_can_turn_it_off(flap: str, ends: int) -> None:
     assert [kind for _ in range(3) for kind in day.be("down", 5) + day.be("up", 5)].count("resolved") == ends
 
 
+def test_turning_it_off_ends_a_wait() -> None:
+    day = flapping("up")
+    day.load(FILE + "alerting: {flap: {high: 100%}}")
+    assert day.be("up", 5) == end("up")
+
+
 def test_a_pause_forgets_no_outage() -> None:
     day = Day()
     for _ in range(2):
