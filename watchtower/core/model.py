@@ -621,6 +621,11 @@ class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
         """True if its end waits because it keeps failing."""
         return self.wait_s > 0
 
+    @property
+    def is_relapse(self) -> bool:
+        """True while it fails again after a recovery."""
+        return self.failures > 1 and not self.well_wall
+
     def failing_s(self, now_wall: float) -> float:
         """For how long it has failed, without the time between its failures."""
         return max(0.0, (self.well_wall or now_wall) - self.since_wall - self.well_s)
@@ -701,6 +706,12 @@ class Incident(Struct, frozen=True, kw_only=True, gc=False):
     def problem(self) -> Problem | None:
         """What its messages are about: the open outage, or else the warning."""
         return (self.course.outage or self.course.warning) if self.course else None
+
+    @property
+    def current_ack(self) -> Acknowledgement | None:
+        """Its acknowledgement, unless that is older than the relapse that goes on, which would still ring."""
+        ack, problem = self.ack, self.problem
+        return None if ack and problem and problem.is_relapse and ack.at_wall <= problem.failed_wall else ack
 
     @property
     def outage_number(self) -> int:

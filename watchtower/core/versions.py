@@ -109,3 +109,5 @@ LAST_FILE_SINCE: Final = 24
 """The history keeps the last revision that came from a file, however many edits follow it."""
 EACH_FAILURE_SINCE: Final = 24
 """A program gets recoveries while their problem is open. Pruning keeps the unsent, and drops the old."""
+RELAPSE_ACKS_SINCE: Final = 24
+"""Whoever has acknowledged a problem can do so again for its relapse."""

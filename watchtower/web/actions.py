@@ -142,7 +142,7 @@ class Actions(Resource):
             silence = await self.silence(incident, click.by, SilenceBody([], for_=click.silence_for))
             done = f"silenced until {utc_and_local(silence.ends_wall, snap.settings.alerting.timezone)}"
         else:
-            ack = incident.ack or (await self.acknowledge(incident, click.by)).ack
+            ack = incident.current_ack or (await self.acknowledge(incident, click.by)).ack
             done = f"acknowledged by {ack.by if ack else click.by}"
         (doc,) = incident_docs(snap, [incident])
         # A drill is not down, and an alert from Prometheus only fires.

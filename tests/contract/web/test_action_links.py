@@ -7,11 +7,12 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.web.world import NOW, World, serving, world
+from support.core import records
+from support.web.world import NOW, WRITE, World, bearer, serving, world
 
 from watchtower.core.commands import Acknowledge, Answer, SetSilence
 from watchtower.core.history.archive import Archive, changed_records
-from watchtower.core.model import Acknowledgement, Matcher, SilenceKind, State
+from watchtower.core.model import Acknowledgement, Course, Matcher, SilenceKind, State
 from watchtower.core.secret import Secret
 from watchtower.web.actions import LINK_GRACE_S
 
@@ -55,6 +56,22 @@ def test_get_and_head_need_no_login_and_change_nothing() -> None:
     assert "http-equiv" not in text
     assert call(made, "HEAD", link(made))[0] == 200
     assert made.submitted == []
+
+
+@pytest.mark.parametrize(("acknowledged_s_ago", "is_offered"), [(90, True), (30, False)])
+def test_a_relapse_can_be_acknowledged_by_who_has_acknowledged_an_earlier_failure(
+    acknowledged_s_ago: int, is_offered: bool
+) -> None:
+    made = shop_down()
+    state, relapse = made.snap.state, records.problem(1, failures=2, failed_wall=NOW - 60)
+    ack = Acknowledgement(by="Jane (by link)", note="", at_wall=NOW - acknowledged_s_ago)
+    incident = replace(state.incidents[17], ack=ack, course=Course(outage=relapse))
+    made.turn(state=replace(state, incidents={**state.incidents, 17: incident}))
+    assert (">Acknowledge</button>" in call(made, "GET", link(made))[1]) is is_offered
+    assert ('id="ack-17"' in call(made, "GET", "/", headers=bearer(WRITE))[1]) is is_offered
+    assert ('id="ack"' in call(made, "GET", "/incidents/17", headers=bearer(WRITE))[1]) is is_offered
+    assert call(made, "POST", link(made), data={"act": "acknowledge", "by": "Jane"})[0] == 303
+    assert len(made.submitted) == is_offered
 
 
 def test_the_form_acknowledges_and_silences_this_service_only() -> None:

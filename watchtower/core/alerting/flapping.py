@@ -75,9 +75,8 @@ def rings_wall(incident: Incident, problem: Problem, settings: Settings, now_wal
 
     It does not ask whether there was an earlier acknowledgement: one given at the pager never reaches us.
     """
-    is_relapse = problem.failures > 1 and not problem.well_wall
     is_acknowledged = incident.ack is not None and incident.ack.at_wall > problem.failed_wall
-    if not is_relapse or problem.has_rung or is_acknowledged or incident.muted:
+    if not problem.is_relapse or problem.has_rung or is_acknowledged or incident.muted:
         return math.inf
     first_s = max(LASTING_MIN_S, LASTING_INTERVALS * interval_s(incident.service, settings))
     doubled_s = math.ldexp(first_s, min(problem.rings, 4))  # four doublings always reach the limit

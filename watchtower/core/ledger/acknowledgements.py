@@ -27,7 +27,7 @@ from watchtower.core.model import (
     proven,
 )
 from watchtower.core.tables import Table
-from watchtower.core.versions import DIGEST_ACKS_SINCE
+from watchtower.core.versions import DIGEST_ACKS_SINCE, RELAPSE_ACKS_SINCE
 
 ONLY_BY_LINK: Final = "a fire drill is acknowledged by the link in its message, which proves that it arrived"
 UNCHANGED: Final = "nothing to change"
@@ -52,7 +52,7 @@ def acknowledge(state: State, command: c.Acknowledge) -> Applied:
     if incident is None or not incident.is_open:
         return state, refuse("no such open incident")
     ack = command.ack and _shortened(command.ack)
-    if incident.ack == ack or (ack is not None and ack.repeats(incident.ack)):
+    if incident.ack == ack or (ack is not None and ack.repeats(_standing(state, incident))):
         return state, refuse(UNCHANGED)
     if ack and incident.service.startswith(DRILL_PREFIX) and not command.by_link:
         return state, refuse(ONLY_BY_LINK)
@@ -92,13 +92,18 @@ def members_of(state: State, digest: Notification) -> Members:
         )
         if incident is None or has_eased or (incident.number != number and incident.number in sent):
             members.ended.append(number)
-        elif incident.ack:
+        elif _standing(state, incident):
             members.acknowledged.append(incident)
         elif incident.number != number or has_news or _is_worse(incident, item.notice):
             members.worsened.append(incident)
         else:
             members.unacknowledged.append(incident)
     return members
+
+
+def _standing(state: State, incident: Incident) -> Acknowledgement | None:
+    """The acknowledgement that makes a further one needless."""
+    return incident.current_ack if state.gate >= RELAPSE_ACKS_SINCE else incident.ack
 
 
 def _latest(items: Iterable[Notification]) -> dict[int, Notification]:

@@ -62,7 +62,7 @@ def of(
     return Handling(
         lines=tuple(_line(text, count, total) for text, count in counted),
         word=_word(incidents, total - ended),
-        done=frozenset(incident.number for incident in incidents if incident.ack),
+        done=frozenset(incident.number for incident in incidents if incident.current_ack),
         left=len(members.unacknowledged),
         is_by_hand=bool(by_hand),
     )

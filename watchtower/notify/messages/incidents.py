@@ -233,6 +233,8 @@ def _flapping(context: _Context) -> _Opening:
     remark = f"It {context.phrase()} again. Further failures are reported only if one lasts."
     if context.is_intermittent:
         remark = f"It {context.phrase()}. An outage is reported again only if it lasts."
+    if (incident := context.facts.incident) and incident.ack and not incident.current_ack:
+        remark += " Acknowledge it again if you are working on this failure."
     return _Opening("FLAPPING", f"[FLAPPING] {context.name}", "is flapping", remark, Tone.WARNING)
 
 

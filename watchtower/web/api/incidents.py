@@ -107,11 +107,12 @@ class MutedDoc(Struct, frozen=True, kw_only=True):
 
 
 class AckDoc(Struct, frozen=True, kw_only=True):
-    """An acknowledgement."""
+    """An acknowledgement. `predates_relapse`: the present failure began later, and rings if it lasts."""
 
     by: str
     note: str
     at: datetime | None
+    predates_relapse: bool = False
 
 
 class DowntimeDoc(Struct, frozen=True, kw_only=True):
@@ -319,7 +320,7 @@ class IncidentsApi(Resource):
             raise HttpError(409, "not withdrawn", f"nobody has acknowledged incident {number}")
         at_wall = self._snapshot().now.wall
         ack = Acknowledgement(by=by, note=clean(note, REASON_MAX), at_wall=at_wall)
-        if not withdraw and ack.repeats(incident.ack):
+        if not withdraw and ack.repeats(incident.current_ack):
             return incident
         new_ack = None if withdraw else ack
         command = Acknowledge(incident=number, ack=new_ack, by=by, at_wall=at_wall, by_link=by_link)
@@ -520,7 +521,10 @@ def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> Inc
         closed_at=to_datetime(incident.closed_wall),
         severity=incident.severity,
         withheld=muted_doc(incident.muted),
-        ack=AckDoc(by=ack.by, note=ack.note, at=to_datetime(ack.at_wall)) if ack else None,
+        ack=ack
+        and AckDoc(
+            by=ack.by, note=ack.note, at=to_datetime(ack.at_wall), predates_relapse=not incident.current_ack
+        ),
         flapping=incident.is_flapping,
         folded=grouped,
         evidence=evidence_docs(incident.evidence),

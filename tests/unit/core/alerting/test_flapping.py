@@ -122,9 +122,13 @@ def test_a_ring_starts_the_escalation_again() -> None:
 
 
 @pytest.mark.slow
-def test_a_relapse_does_not_ring_for_who_has_acknowledged_it() -> None:
+@pytest.mark.parametrize("is_again", [False, True])
+def test_a_relapse_does_not_ring_for_who_has_acknowledged_it(is_again: bool) -> None:
     day = flapping("up")
+    if is_again:
+        day.acknowledge("shop")
     day.be("down", 20)
+    assert ("Acknowledge it again" in day.last().summary) is is_again
     day.acknowledge("shop")
     assert day.be("down", 600) == []
     assert day.be("up", 20) + day.be("down", 125) == RINGS
