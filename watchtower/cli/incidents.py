@@ -271,6 +271,10 @@ def _state_lines(incident: dict[str, Any], listed: ListedIncident) -> list[str]:
     if incident["ack"]:
         note = f": {incident['ack']['note']}" if incident["ack"]["note"] else ""
         lines.append(f"acknowledged by {incident['ack']['by']} at {time_text(incident['ack']['at'])}{note}")
+        if incident["ack"].get("predates_relapse"):
+            lines.append(
+                f"it has failed again, and rings if that lasts, unless: watchtower ack {incident['number']}"
+            )
     if incident["withheld"] and incident["open"]:
         root, text = incident["withheld"]["root"], str(incident["withheld"]["text"])
         also = f" (#{root})" if root and f"#{root}" not in text else ""

@@ -12,6 +12,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 from support.cli.commands import Done, in_process, refusing_address, watchtower
+from support.core import records
 from support.web.world import NOW, READ, WRITE, World, held_verdict, serving, world
 
 from watchtower.core.commands import (
@@ -28,6 +29,7 @@ from watchtower.core.model import (
     Acknowledgement,
     Attempt,
     ChannelRow,
+    Course,
     Drill,
     Level,
     Matcher,
@@ -163,6 +165,15 @@ def test_incidents_show_muting_and_acknowledgement() -> None:
     detail = run(made, "incidents", "18").stdout
     assert "acknowledged by Joe" in detail
     assert "firing to chat: delivered by b, slack: ok" in detail
+
+
+def test_an_incident_says_that_a_relapse_needs_another_acknowledgement() -> None:
+    made = busy_cluster()
+    assert "watchtower ack 18" not in run(made, "incidents", "18").stdout
+    state, relapse = made.snap.state, records.problem(1, failures=2, failed_wall=NOW)
+    incident = replace(state.incidents[18], course=Course(outage=relapse))
+    made.turn(state=replace(state, incidents={**state.incidents, 18: incident}))
+    assert "rings if that lasts, unless: watchtower ack 18" in run(made, "incidents", "18").stdout
 
 
 def test_unknown_id_is_a_usage_error() -> None:
