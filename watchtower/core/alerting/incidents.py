@@ -254,7 +254,7 @@ def _shift_and_notice(
     """The command, without alerts, that moves the incident to that status and course, and its notice."""
     moved = replace(incident, level=status.level, severity=status.severity, course=course)
     content, problem = notice_of(context, moved), moved.problem
-    if status.verdict.fails_some_requests and status.level is incident.level:
+    if status.level is incident.level and (status.verdict.fails_some_requests or status.level is Level.UP):
         content = replace(content, reason=incident.reason)  # each new count would be a line in the timeline
     is_flapping = problem is not None and problem.is_flapping
     return replace(_shift_to(context, incident, content), is_flapping=is_flapping, course=course), content

@@ -50,6 +50,16 @@ def test_a_service_that_fails_some_requests_and_then_all_rings() -> None:
     assert day.run(300) == END
 
 
+def test_a_failed_probe_during_the_wait_adds_no_line_to_the_timeline() -> None:
+    day = ProbedDay()
+    for _ in range(3):
+        day.run(40, always)
+        day.run(45)
+    day.run(40, lambda peer: peer == "a")
+    assert day.incident("shop").problem.probe_failed_wall
+    assert [step.level for step in day.incident("shop").timeline] == [Level.DOWN, Level.UP]
+
+
 @pytest.mark.slow
 def test_a_struggling_service_is_spared_extra_probes() -> None:
     day, fails = ProbedDay(), every(3)
