@@ -470,7 +470,8 @@ def _in_place_of(first: First, at_wall: float, state: State, settings: Settings)
         parts[part.id] = _as_now(
             replace(part, kind=kind, is_retracted=UNSET), first.incidents.get(part.incident)
         )
-    incidents = {number: replace(first.incidents[number], ack=None) for number in done & first.open_incidents}
+    acknowledged = (one for one in map(first.incidents.get, first.open_incidents) if one and one.ack)
+    incidents = {one.number: replace(one, ack=None) for one in acknowledged}
     state = replace(state, incidents=state.incidents | incidents)
     item = parts.get(first.message.id, first.message)
     if item.kind is NoticeKind.DIGEST:

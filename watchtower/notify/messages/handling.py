@@ -105,10 +105,10 @@ def _has_failed_probes(incident: Incident) -> bool:
 def _word(incidents: Sequence[Incident], open_count: int) -> str:
     if sum(map(_is_recovering, incidents)) == open_count:
         return "recovering"
-    handled = [incident for incident in incidents if incident.ack or _silence(incident)]
+    handled = [incident for incident in incidents if incident.current_ack or _silence(incident)]
     if len(handled) != open_count:
         return ""
-    return "acknowledged" if all(incident.ack for incident in incidents) else "silenced"
+    return "acknowledged" if all(incident.current_ack for incident in incidents) else "silenced"
 
 
 def _acknowledgements(incidents: Sequence[Incident], timezone: str) -> Iterator[tuple[str, int]]:

@@ -320,7 +320,7 @@ def _alert_outline(context: _Context, headline: str, remark: str) -> Outline:
         headline=headline,
         address=wording.address_of(context.subject, context.settings),
         text=f"{remark} Acknowledged {acknowledged}".lstrip() if acknowledged else remark,
-        is_acknowledged=bool(acknowledged),
+        is_acknowledged=_needs_no_acknowledgement(context),
         facts=filled(
             (WHY, why),
             (CAUSE, wording.root_cause(context.facts.root_causes, context.settings)),
@@ -474,6 +474,10 @@ def _acknowledged(context: _Context) -> str:
         return ""
     note = f": {ack.note}" if ack.note else ""
     return clean(f"by {ack.by}, {context.time(ack.at_wall)}{note}", LINE_MAX)
+
+
+def _needs_no_acknowledgement(context: _Context) -> bool:
+    return bool(context.facts.incident and context.facts.incident.current_ack)
 
 
 def _not_delivered(context: _Context) -> str:
@@ -666,7 +670,7 @@ def _as_certificate(context: _Context, message: Message) -> Message:
         subject=subject_line([title], context.settings),
         summary=clean(f"{headline}. {remark}", LINE_MAX),
         outline=Outline(
-            headline=headline, text=remark, is_acknowledged=bool(_acknowledged(context)), facts=facts
+            headline=headline, text=remark, is_acknowledged=_needs_no_acknowledgement(context), facts=facts
         ),
         facts=facts,
         evidence=(),
