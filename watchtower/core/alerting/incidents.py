@@ -215,11 +215,16 @@ def _end(
         at_wall=shift.at_wall,
         severity=problem.severity,
     )
-    items = of_problem(incident, notifications_of(context, incident))
+    everything = notifications_of(context, incident)
+    items = of_problem(incident, everything)
+    # A program's recovery that has also ended the warning is filed under that.
+    told = items + [
+        item for item in everything if item.kind is NoticeKind.RESOLVED and not item.outage_number
+    ]
     end = OutageEnd(
         notice=with_problem(content, problem) if context.settings.alerting.resolved else None,
         unsent=unsent,
-        declined=_channels_without_recovery(context, incident, items, NoticeKind.RESOLVED, NoticeKind.EASED),
+        declined=_channels_without_recovery(context, incident, told, NoticeKind.RESOLVED, NoticeKind.EASED),
         counted=problems.counted_ends(context, incident, problem) or UNSET,
     )
     shift = replace(shift, end=end)
@@ -266,10 +271,7 @@ def _shift_course(context: Context, incident: Incident, status: problems.Status,
     # The timeline stays without the new line, which is how the reasons to mute recognize a worsening.
     shifted = replace(incidents.shifted(incident, shift, context.state.gate), timeline=incident.timeline)
     before = incident.course.warning if incident.course else None
-    # A program has taken the recovery for the end of the warning too.
-    is_back = incident.level is Level.UP and status.level is not Level.UP and not status.is_outage
-    warning = course.warning if course.outage else None
-    if warning and (before is None or before.additions < warning.additions or is_back):
+    if course.outage and course.warning and (before is None or before.additions < course.warning.additions):
         return replace(shift, drafts=_drafts_behind_outage(context, shifted, course))
     return replace(shift, drafts=_shift_drafts(context, incident, shifted, content))
 

@@ -95,8 +95,9 @@ def _fails_again(alert: Notification, wanted: Wanted) -> bool:
     if not wanted.follows_each_failure(alert):
         return False
     now, then = wanted.incident.problem, alert.notice.problem
-    is_same_outage = 0 < wanted.incident.outage_number == alert.outage_number
-    has_failed = is_same_outage and now is not None and now.failures > (then.failures if then else 1)
+    outage_number = wanted.incident.outage_number
+    known = then.failures if then and alert.outage_number == outage_number else 1
+    has_failed = outage_number > 0 and now is not None and now.failures > known
     return has_failed or wanted.last_end is not None
 
 

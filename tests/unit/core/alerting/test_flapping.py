@@ -129,6 +129,7 @@ def test_a_relapse_does_not_ring_for_who_has_acknowledged_it(is_again: bool) -> 
         day.acknowledge("shop")
     day.be("down", 20)
     assert ("Acknowledge it again" in day.last().summary) is is_again
+    assert not day.last().outline.is_acknowledged
     day.acknowledge("shop")
     assert day.be("down", 600) == []
     assert day.be("up", 20) + day.be("down", 125) == RINGS
@@ -418,13 +419,27 @@ def test_a_program_hears_again_of_a_warning_that_returns_during_the_wait() -> No
         day.be(status, for_s)
     assert day.last("hook").kind == "resolved"
     before = len(kinds(day))
-    day.be("cert", 5)
+    day.be("cert", 305)
     body = webhook_body(day.last("hook"))
-    assert (body["kind"], body["incident"]["level"]) == ("firing", "degraded")
-    for status in ("up", "cert", "up"):
-        day.be(status, 10)
-    day.be("up", 300)
-    assert kinds(day)[before:] == ["firing", "resolved"]
+    assert (kinds(day)[before:], body["incident"]["level"]) == (["firing"], "degraded")
+
+
+def test_a_program_gets_no_second_end_of_an_outage_whose_warning_returns() -> None:
+    day = flapping("cert", with_hook())
+    day.be("down", 10)
+    before = len(kinds(day))
+    for status, for_s in (("up", 10), ("cert", 305), ("up", 10)):
+        day.be(status, for_s)
+    assert kinds(day)[before:] == ["resolved"]
+
+
+def test_a_program_gets_the_start_of_a_relapse_that_follows_a_warning() -> None:
+    day = flapping("up", with_hook().replace("{notify: chat}]", "{notify: [chat, hook]}]"))
+    day.be("slow", 40)
+    assert day.last("hook").tone == "warning"
+    began_wall = WALL + day.now_s
+    day.be("down", 10)
+    assert (day.last("hook").kind, day.last("hook").outage_since_wall) == ("firing", began_wall)
 
 
 @pytest.mark.parametrize(("first", "ends"), [("up", ["resolved"]), ("slow", ["eased", "resolved"])])
