@@ -501,8 +501,15 @@ def _rule(snap: Snapshot, incident: Incident) -> str:
     return found.reason
 
 
+def _ack_doc(incident: Incident) -> AckDoc | None:
+    ack, is_outdated = incident.ack, incident.current_ack is None
+    if ack is None:
+        return None
+    return AckDoc(by=ack.by, note=ack.note, at=to_datetime(ack.at_wall), predates_relapse=is_outdated)
+
+
 def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> IncidentDoc:
-    ack, problem = incident.ack, incident.problem
+    problem = incident.problem
     # An alert from Prometheus and a drill have a status, but nothing is known to be down.
     is_probed = not (is_posted(incident.service) or incident.service.startswith(DRILL_PREFIX))
     since_wall = level_since_wall(incident) if is_probed else incident.closed_wall or incident.since_wall
@@ -521,10 +528,7 @@ def _incident_doc(snap: Snapshot, incident: Incident, grouped: list[int]) -> Inc
         closed_at=to_datetime(incident.closed_wall),
         severity=incident.severity,
         withheld=muted_doc(incident.muted),
-        ack=ack
-        and AckDoc(
-            by=ack.by, note=ack.note, at=to_datetime(ack.at_wall), predates_relapse=not incident.current_ack
-        ),
+        ack=_ack_doc(incident),
         flapping=incident.is_flapping,
         folded=grouped,
         evidence=evidence_docs(incident.evidence),
