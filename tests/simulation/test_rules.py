@@ -315,6 +315,13 @@ def test_the_wait_doubles_after_an_announced_end(at: int, rules: set[str]) -> No
     assert {rule for rule in ("held", "closed") if objections(rule, history)} == rules
 
 
+@pytest.mark.parametrize(("at", "is_late"), [(1_945, False), (2_020, True)])
+def test_the_wait_doubles_after_an_end_that_came_while_failures_were_rare(at: int, is_late: bool) -> None:
+    later = [*to_people(685, UP, "3"), *to_people(1_305, DOWN, "4"), *to_people(at, UP, "4")]
+    troubles = [*CRASHES, (370, 900, "twentieth"), (1_300, 1_340, "errs")]
+    assert bool(objections("closed", scripted.history(troubles, CRASH_ALERTS + later))) is is_late
+
+
 def test_no_wait_is_longer_than_half_an_hour() -> None:
     troubles, deliveries, at = [*CRASHES], [*CRASH_ALERTS, *to_people(685, UP, "3")], 1_000
     for wait_s in (600, 1_200, 1_800, 1_900):

@@ -45,6 +45,7 @@ WAIT_MAX_S: Final = 1_800
 LASTING_INTERVALS: Final = 4
 LASTING_MIN_S: Final = 60
 LASTING_MAX_S: Final = 900
+RARELY: Final = "twentieth"
 TURNS: Final = 3
 TURNS_INTERVALS: Final = 20
 """So many separate failures within so many intervals may be probes that succeed and fail by turns."""
@@ -298,7 +299,10 @@ def _may_have_ended(facts: Facts, name: str, gap: range, next_failure: range) ->
     """Whether an end was announced before the next failure, or that message may have been kept back."""
     ends = (one.at for one, word in facts.statements(name, *facts.for_people) if word is not Word.DOWN)
     hindered = troubled(facts, facts.for_people).union(*map(facts.slowed, facts.for_people))
-    return any(gap[0] < at < next_failure[-1] for at in ends) or not hindered.isdisjoint(gap)
+    # An end is also due while failures are rare.
+    rare = (period[0] for period in periods(facts.in_condition(name, RARELY)) if gap[0] in period)
+    since = min(rare, default=gap[0])
+    return any(since < at < next_failure[-1] for at in ends) or not hindered.isdisjoint(gap)
 
 
 def _believed(facts: Facts, service: str, failing: Seconds | None = None) -> Seconds:

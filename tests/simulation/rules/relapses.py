@@ -28,7 +28,6 @@ CARRIED_OVER_S: Final = 1.0
 """An excerpt of a history dates all earlier messages at this second."""
 REPORTED_INTERVALS: Final = {"every-third": 10, "alternates": 20, "half": 20, "third": 30}
 """By then such failing requests are reported. The manual has "about eight" and "usually under twenty"."""
-RARELY: Final = "twentieth"
 _FOLLOW_UP: Final = re.compile(r"\bSTILL\b|not acknowledged|\[CHANGED\]|FLAPPING")
 
 
@@ -279,7 +278,7 @@ def _may_be_partial(facts: Facts, name: str, delivery: Delivery) -> bool:
         not recent.isdisjoint(facts.during([one])) for one in facts.condition_spans(name, *OUTAGES)
     )
     # A rare failure or two can make up the count beside real outages.
-    return failures >= (clock.TURNS if recent.isdisjoint(facts.in_condition(name, RARELY)) else 1)
+    return failures >= (clock.TURNS if recent.isdisjoint(facts.in_condition(name, clock.RARELY)) else 1)
 
 
 def dated(facts: Facts) -> Iterator[Breach]:
