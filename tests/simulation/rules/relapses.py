@@ -253,7 +253,8 @@ def _unreported(facts: Facts, promise: Promise) -> Iterator[Breach]:
         for shown in (
             shown for channel in channels for shown in facts.shown[channel] if name in shown.claims
         ):
-            if shown.claims[name] is not Claim.WARNING or shown.by.says_some_fail(name):
+            has_count = "probes failed" in shown.by.about(name)  # a service with a warning stays degraded
+            if shown.claims[name] is not Claim.WARNING or shown.by.says_some_fail(name) or has_count:
                 wrong -= set(shown.seconds)
         wrong -= facts.showing(name, facts.for_people, Claim.OUTAGE)
         stopped = clock.muted(facts, promise, wrong) | clock.undeliverable(facts, channels)

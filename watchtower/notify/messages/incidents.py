@@ -180,6 +180,7 @@ class _Opening(Struct, frozen=True):
 
     `title` begins the subject line, `predicate` follows the name in the headline, and `remark` stands below
     that. Without a `tone`, the status decides it. `evidence`: the votes that are the news, if not all are.
+    `counts_probes`: the subject line gives the failed probes instead of the peers.
     """
 
     state: str
@@ -188,6 +189,7 @@ class _Opening(Struct, frozen=True):
     remark: str = ""
     tone: Tone | None = None
     evidence: tuple[Evidence, ...] = ()
+    counts_probes: bool = False
 
 
 def _firing(context: _Context) -> _Opening:
@@ -207,12 +209,13 @@ def _changed(context: _Context) -> _Opening:
     if notice.outage:
         return replace(opening, remark="It has failed again.")
     down = next((vote for vote in notice.evidence if vote.opinion is Opinion.DOWN), None)
-    if down is None and (context.is_intermittent or wording.failed_probes(notice.evidence)):
+    opening = replace(opening, counts_probes=bool(wording.failed_probes(notice.evidence)))
+    if down is None and (context.is_intermittent or opening.counts_probes):
         return replace(opening, remark="Some of its requests fail.")
     if down is None:
         return replace(opening, remark="Another of its conditions fails.")
     seen = f"Peer {clean(down.peer, NAME_MAX)} sees it down"
-    if wording.failed_probes(notice.evidence):
+    if opening.counts_probes:
         seen = "Some of its requests fail"
     return replace(opening, remark=f"{seen}: {wording.cause((down,))}.", evidence=(down,))
 
@@ -280,7 +283,7 @@ def _alert(context: _Context, opening: _Opening) -> Message:
     ):
         title += f" ({short_cause})"
     failed_probes = wording.failed_probes(notice.evidence)
-    is_counted = context.is_intermittent or (failed_probes and opening.evidence)
+    is_counted = context.is_intermittent or opening.counts_probes
     score = failed_probes if is_counted else wording.score(notice.evidence, news)
     subject_parts = [title, score + unconfirmed]
     sentences = (

@@ -99,6 +99,7 @@ def test_a_standing_warning_hides_no_failing_requests() -> None:
     assert day.run(60) == ["firing"]
     assert day.run(300, every(3)) == ["changed"]
     assert "Some of its requests fail" in day.last().summary
+    assert day.last().subject.endswith(" of the last 10 probes failed - test")
 
 
 @pytest.mark.slow
