@@ -59,7 +59,6 @@ AWAITED_S: Final = 30.0
 """For this long after a start, a service with an open incident counts as a cause even without a status."""
 REPROBED_MAX_S: Final = 60.0
 """The longest wait for the next probes of a service whose inhibition has ended."""
-"""The mute reasons of a cause that pause the time limit of its dependents, whose own reason names them."""
 _SEVERITIES: Final = tuple(Severity)
 Key = tuple[tuple[str, ...], int]
 """The causes of an incident, and the number of the one it is already grouped under."""

@@ -373,7 +373,7 @@ def _well_wall(context: Context, incident: Incident, status: Status) -> float:
 
 
 def _is_just_back(context: Context) -> bool:
-    return context.own_votes is None and context.now.wall - context.resumed_wall < JUST_BACK_S
+    return context.own_votes is None and context.now.boot - context.view.resumed_boot < JUST_BACK_S
 
 
 def _with_failed_probes(context: Context, incident: Incident, problem: Problem, status: Status) -> Problem:

@@ -9,7 +9,7 @@ from watchtower.core.meanings import StepKind
 from watchtower.core.model import Incident, MuteReason, Notice, Step
 
 PLANNED: Final = (MuteReason.MAINTENANCE, MuteReason.SILENCED)
-"""The reasons to mute that people have set."""
+"""The reasons to mute that people have set. On a cause, they pause the time limit of its dependents."""
 
 
 def acknowledged_walls(incident: Incident) -> list[float]:
